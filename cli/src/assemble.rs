@@ -304,7 +304,9 @@ fn start_authorizer(
     let authorizer = if listen.audit.has_sink() { authorizer.with_audit_policy(audited) } else { authorizer };
     process.metrics.with_registry(|registry| authorizer.register(registry));
     let rechecks = Rechecks::new(authorizer.clone(), listen.authorization.recheck_rate).run();
-    let rbac = RbacReader::new(upstream.clone(), authorizer.clone()).run();
+    let rbac =
+        RbacReader::new(upstream.clone(), authorizer.clone(), &std::env::var("HOSTNAME").unwrap_or_default())
+            .run();
     process
         .lifecycle
         .spawn_until_shutdown("reauthorization", Box::pin(async { tokio::join!(rechecks, rbac) }));

@@ -51,12 +51,11 @@ impl Assembly {
     pub async fn start_feed(
         &mut self,
         upstream: &Upstream,
-        first_instance: usize,
         metrics: &FeedMetrics,
         tick: Option<&TickNamespace>,
     ) -> Result<RunningFeed, DiscoveryError> {
         let id = &self.id;
-        let (feed, reflector) = RunningFeed::discover(upstream, id, first_instance, metrics, tick).await?;
+        let (feed, reflector) = RunningFeed::discover(upstream, id, metrics, tick).await?;
         for (index, cell) in (0..).zip(&self.cells) {
             let subscriber = local::run(feed.handle.clone(), cell.clone(), SubscriberId(index), self.epoch);
             self.spawn(format!("shard {index} of {id}"), subscriber);

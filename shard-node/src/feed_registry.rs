@@ -90,15 +90,15 @@ pub struct FeedRegistry {
 }
 
 impl RunningFeed {
-    /// Discovers a mirror's resource, starting at `first_instance` of upstream, and creates its feed. The caller
-    /// runs the reflector.
+    /// Discovers a mirror's resource and creates its feed. The caller runs the reflector.
     pub(crate) async fn discover(
         upstream: &Upstream,
         id: &MirrorId,
-        first_instance: usize,
         metrics: &FeedMetrics,
         tick: Option<&TickNamespace>,
     ) -> Result<(Self, Reflector), DiscoveryError> {
+        // All processes choose alike, so a feed that takes over reads from an apiserver that has the resource's history.
+        let first_instance = upstream.first_instance(&id.resource.collection_path());
         let spec = Arc::new(starting::readable(upstream, id, first_instance).await?);
         let counters = metrics.of(&id.resource);
         let tick = tick.and_then(|namespace| Tick::of(&spec, namespace, &counters));
@@ -248,9 +248,7 @@ impl FeedRegistry {
     /// Runs a feed until it is idle or abandoned, or its resource is gone or has changed.
     async fn run(self: Arc<Self>, entry: Arc<Running<Started>>) {
         let id = &entry.id;
-        let first = self.first_instance(id);
-        let discovery =
-            RunningFeed::discover(&self.upstream, id, first, &self.feed_metrics, self.tick.as_ref());
+        let discovery = RunningFeed::discover(&self.upstream, id, &self.feed_metrics, self.tick.as_ref());
         let (feed, reflector) = match discovery.await {
             Ok(discovered) => discovered,
             Err(error) => {
@@ -274,13 +272,6 @@ impl FeedRegistry {
         entry.usage.end();
         handle.end();
         info!(resource = %id, "feed ended");
-    }
-
-    /// Spreads mirrors over the upstream instances. Every process computes the same result.
-    fn first_instance(&self, id: &MirrorId) -> usize {
-        let hash = weir_core::fnv1a64(id.resource.collection_path().as_bytes());
-        // The remainder is less than the length, so it fits.
-        usize::try_from(hash % self.upstream.instances().len().max(1) as u64).unwrap_or(0)
     }
 }
 

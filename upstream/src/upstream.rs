@@ -153,6 +153,13 @@ impl Upstream {
         self.0.instances.load_full()
     }
 
+    /// The index of the instance at which a long-lived reader starts. A hash of `key` spreads readers over the instances.
+    pub fn first_instance(&self, key: &str) -> usize {
+        let hash = weir_core::fnv1a64(key.as_bytes());
+        // The remainder is less than the length, so it fits.
+        usize::try_from(hash % self.instances().len().max(1) as u64).unwrap_or(0)
+    }
+
     /// Whether weir reaches every instance on a loopback address, without a proxy. It may look up their
     /// names.
     pub async fn is_loopback(&self) -> bool {
@@ -431,6 +438,16 @@ mod tests {
     async fn named(urls: &[&str]) -> Upstream {
         let urls = urls.iter().map(|url| url.parse().unwrap()).collect();
         Upstream::load(UpstreamOptions { origin: Origin::Nothing, urls }, &Lifecycle::new()).await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn first_instances_are_spread_evenly() {
+        let upstream = named(&["https://127.0.0.1:1", "https://127.0.0.1:2", "https://127.0.0.1:3"]).await;
+        let mut readers = [0; 3];
+        for number in 0..300 {
+            readers[upstream.first_instance(&format!("/apis/example.com/v1/kind{number}s"))] += 1;
+        }
+        assert!(readers.iter().all(|count| (75..=125).contains(count)), "{readers:?}");
     }
 
     #[tokio::test]

@@ -143,8 +143,7 @@ impl Mirrors {
         let lifecycle = self.lifecycle.clone();
         let mut assembly =
             Assembly::new(id.clone(), &slots_of(shards), bounds, self.started(), lifecycle, stop.clone());
-        let first_instance = self.running.all().len() % self.upstream.instances().len();
-        let feed = assembly.start_feed(&self.upstream, first_instance, &self.feed_metrics, tick).await;
+        let feed = assembly.start_feed(&self.upstream, &self.feed_metrics, tick).await;
         let feed = feed.map_err(|source| StartError::Describe { resource: id.group_resource(), source })?;
         let relists = Relists::Local(feed.handle.routine_relists());
         let fanout = Arc::new(Fanout::new(Shards::local(assembly.cells().to_vec())).with_relists(relists));

@@ -14,7 +14,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(super) async fn check(upstream: &Upstream, authorizers: UpstreamAuthorizers) -> Check {
     let authorizer = Authorizer::new(upstream.clone()).with_upstream_authorizers(authorizers);
-    let reader = RbacReader::new(upstream.clone(), authorizer.clone());
+    let reader = RbacReader::new(upstream.clone(), authorizer.clone(), "doctor");
     let settled = async {
         loop {
             let verdict = authorizer.local_verdict();

@@ -58,6 +58,8 @@ const UNAVAILABLE_BACKOFF: Duration = Duration::from_secs(300);
 pub struct RbacReader {
     upstream: Upstream,
     authorizer: Authorizer,
+    /// The index of the instance that the first connection goes to.
+    first_instance: usize,
     /// Whether weir has had the permissions for local authorization. A refusal is then retried soon, since a
     /// starting apiserver refuses weir until it has loaded its own RBAC objects.
     has_been_on: AtomicBool,
@@ -109,9 +111,11 @@ struct WatchedGuard<'a> {
 }
 
 impl RbacReader {
-    /// Creates a reader that reports to `authorizer`.
-    pub fn new(upstream: Upstream, authorizer: Authorizer) -> Self {
+    /// Creates a reader that reports to `authorizer`. `process_name` chooses the first apiserver, so that the loss of one
+    /// does not send the reviews of all proxies upstream at once.
+    pub fn new(upstream: Upstream, authorizer: Authorizer, process_name: &str) -> Self {
         Self {
+            first_instance: upstream.first_instance(process_name),
             upstream,
             authorizer,
             has_been_on: AtomicBool::new(false),
@@ -129,7 +133,7 @@ impl RbacReader {
         let mut backoff = Backoff::costly();
         // The shortest delay is only for a connection that has worked for a while.
         backoff.next_delay();
-        for attempt in 0_usize.. {
+        for attempt in self.first_instance.. {
             let started_at = Instant::now();
             let Err(error) = self.run_connection(attempt).await;
             Retried::Authorization.failed("RBAC watches", &error);
