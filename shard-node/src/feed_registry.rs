@@ -34,8 +34,8 @@ use crate::feed::freshness::tick::{Tick, TickNamespace};
 use crate::feed::handle::FeedHandle;
 use crate::feed::health::error_chain;
 use crate::feed::metrics::FeedMetrics;
-use crate::feed::reflector::Reflector;
-use crate::feed::ring::ResumePosition;
+use crate::feed::reflector::{Reflector, ReflectorParts, ReflectorTimeouts};
+use crate::feed::ring::{ResumePosition, RingBounds};
 use crate::liveness::probe::UpstreamProbe;
 use crate::refusal::Refusal;
 use crate::supervised::{Running, Supervised};
@@ -73,6 +73,36 @@ pub enum FeedStartError {
 /// The result of starting a feed; empty during discovery.
 type Started = SetOnce<Result<Arc<RunningFeed>, DiscoveryError>>;
 
+/// The collaborators of a [`FeedRegistry`].
+#[derive(Debug)]
+pub struct FeedRegistryParts {
+    /// The apiservers that feeds read from.
+    pub upstream: Upstream,
+    /// Runs the feeds' tasks.
+    pub lifecycle: Lifecycle,
+    /// The counters of each feed.
+    pub feed_metrics: FeedMetrics,
+    /// The metrics of the registry itself.
+    pub metrics: FeedRegistryMetrics,
+}
+
+/// The settings of a [`FeedRegistry`].
+#[derive(Debug)]
+pub struct FeedRegistryOptions {
+    /// How long a feed keeps running without subscribers.
+    pub idle_timeout: Duration,
+    /// The namespace in which feeds look for tick objects.
+    pub tick: Option<TickNamespace>,
+    /// The replicas that feeds compare with upstream.
+    pub(crate) replicas: Option<Arc<dyn Replicas>>,
+}
+
+impl Default for FeedRegistryOptions {
+    fn default() -> Self {
+        Self { idle_timeout: IDLE_TIMEOUT, tick: None, replicas: None }
+    }
+}
+
 /// The feeds of this process.
 #[derive(Debug)]
 pub struct FeedRegistry {
@@ -103,22 +133,24 @@ impl RunningFeed {
         let counters = metrics.of(&id.resource);
         let tick = tick.and_then(|namespace| Tick::of(&spec, namespace, &counters));
         let (probes, prober) = freshness::probe_channel(tick);
-        let faults = metrics.faults_of(&id.resource);
-        let handle = Arc::new(FeedHandle::new(probes).with_counters(counters).with_fault_counters(faults));
-        let reflector =
-            Reflector::for_feed(upstream.clone(), spec.clone(), handle.clone(), prober, first_instance);
+        let handle = Arc::new(FeedHandle::new(probes, counters, RingBounds::default()));
+        let parts = ReflectorParts {
+            upstream: upstream.clone(),
+            spec: spec.clone(),
+            feed: handle.clone(),
+            prober,
+            first_instance,
+        };
+        let reflector = Reflector::new(parts, ReflectorTimeouts::default());
         Ok((Self { spec, handle }, reflector))
     }
 }
 
 impl FeedRegistry {
     /// Creates an empty registry.
-    pub fn with_metrics(
-        upstream: Upstream,
-        lifecycle: Lifecycle,
-        feed_metrics: FeedMetrics,
-        metrics: FeedRegistryMetrics,
-    ) -> Self {
+    pub fn new(parts: FeedRegistryParts, options: FeedRegistryOptions) -> Self {
+        let FeedRegistryParts { upstream, lifecycle, feed_metrics, metrics } = parts;
+        let FeedRegistryOptions { idle_timeout, tick, replicas } = options;
         let probe = UpstreamProbe::new(upstream.clone(), lifecycle.clone());
         Self {
             upstream,
@@ -127,29 +159,11 @@ impl FeedRegistry {
             lifecycle,
             feed_metrics,
             metrics,
-            idle_timeout: IDLE_TIMEOUT,
-            tick: None,
-            replicas: None,
+            idle_timeout,
+            tick,
+            replicas,
             last_relists: Mutex::default(),
         }
-    }
-
-    /// Sets how long a feed keeps running without subscribers.
-    #[must_use]
-    pub fn with_idle_timeout(self, idle_timeout: Duration) -> Self {
-        Self { idle_timeout, ..self }
-    }
-
-    /// Sets the namespace in which feeds look for tick objects.
-    #[must_use]
-    pub fn with_tick_namespace(self, tick: Option<TickNamespace>) -> Self {
-        Self { tick, ..self }
-    }
-
-    /// Feeds compare these replicas with upstream.
-    #[must_use]
-    pub(crate) fn with_replicas(self, replicas: Arc<dyn Replicas>) -> Self {
-        Self { replicas: Some(replicas), ..self }
     }
 
     /// The upstream that the feeds read from.

@@ -33,7 +33,7 @@ pub use metrics::HostMetrics;
 
 use self::replicas::NodeReplicas;
 use crate::feed::freshness::tick::TickNamespace;
-use crate::feed_registry::FeedRegistry;
+use crate::feed_registry::{FeedRegistry, FeedRegistryOptions, FeedRegistryParts};
 use crate::follower::{FeedFollower, FollowMetrics, FollowTimeouts, FollowerParts, FollowerState};
 use crate::memory::demand::ReportedDemand;
 use crate::mirror_status::LastContact;
@@ -118,8 +118,12 @@ impl Host {
     pub fn new(parts: HostParts) -> Arc<Self> {
         let HostParts { upstream, lifecycle, members, dialer, own, slots, .. } = parts;
         let HostParts { bounds, policy, idle, limits, metrics, tick, .. } = parts;
-        let feeds = FeedRegistry::with_metrics(upstream, lifecycle.clone(), metrics.feed, metrics.feeds)
-            .with_tick_namespace(tick);
+        let feeds = FeedRegistryParts {
+            upstream,
+            lifecycle: lifecycle.clone(),
+            feed_metrics: metrics.feed,
+            metrics: metrics.feeds,
+        };
         Arc::new_cyclic(|host| Self {
             mirrors: Supervised::new("mirror", lifecycle.clone()),
             lifecycle,
@@ -129,7 +133,14 @@ impl Host {
             idle_timeout: idle,
             follow_timeouts: limits,
             follow_metrics: metrics.follow,
-            feeds: Arc::new(feeds.with_replicas(Arc::new(NodeReplicas(host.clone())))),
+            feeds: Arc::new(FeedRegistry::new(
+                feeds,
+                FeedRegistryOptions {
+                    tick,
+                    replicas: Some(Arc::new(NodeReplicas(host.clone()))),
+                    ..FeedRegistryOptions::default()
+                },
+            )),
             nodes: Arc::new(PeerNodes::new(own, members, dialer)),
             started: Instant::now(),
             next_number: AtomicU32::new(1),

@@ -116,6 +116,17 @@ const RECLAIM_STEPS: [ReclaimStep; 9] = [
     ReclaimStep::LoadedMirrors,
 ];
 
+/// The bounds that a [`MemoryLimiter`] enforces, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct MemoryLimits {
+    /// The limit on the memory that mirrors account for.
+    pub limit: usize,
+    /// The limit on the whole process.
+    pub ceiling: usize,
+    /// Returns the bytes of the process's heap and sockets.
+    pub in_use: fn() -> usize,
+}
+
 /// Keeps the accounted memory of a [`MemoryHolder`] below a limit.
 #[derive(Debug)]
 pub struct MemoryLimiter<H> {
@@ -140,25 +151,18 @@ impl StoreStats {
 }
 
 impl<H: MemoryHolder> MemoryLimiter<H> {
-    /// Creates a limiter for `limit` bytes. `started` is the epoch of the stores' clock.
-    pub fn for_holder(
-        limit: usize,
+    /// Creates a limiter. `started` is the epoch of the stores' clock.
+    pub fn new(
+        limits: MemoryLimits,
         holder: Arc<H>,
         started: Instant,
         pressure: MemoryPressure,
         metrics: MemoryMetrics,
     ) -> Self {
+        let MemoryLimits { limit, ceiling, in_use } = limits;
         metrics.limit.set(i64::try_from(limit).unwrap_or(i64::MAX));
-        Self {
-            limit,
-            ceiling: usize::MAX,
-            in_use: || 0,
-            holder,
-            pressure,
-            metrics,
-            ranking: Mutex::default(),
-            started,
-        }
+        metrics.ceiling.set(i64::try_from(ceiling).unwrap_or(i64::MAX));
+        Self { limit, ceiling, in_use, holder, pressure, metrics, ranking: Mutex::default(), started }
     }
 
     /// Checks the limit every `check_interval`, and more often while a list is loading. Runs until dropped.

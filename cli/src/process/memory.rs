@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 use weir_daemon::limits;
 use weir_daemon::limits::socket_memory;
 use weir_daemon::memory_pressure::MemoryPressure;
-use weir_shard_node::memory::{CHECK_INTERVAL, MemoryHolder, MemoryLimiter, MemoryMetrics};
+use weir_shard_node::memory::{CHECK_INTERVAL, MemoryHolder, MemoryLimiter, MemoryLimits, MemoryMetrics};
 
 use super::Process;
 use crate::report::status::Memory;
@@ -97,15 +97,15 @@ pub(crate) fn enforce_limit<H: MemoryHolder + Send + Sync + 'static>(
             let ceiling = to_usize(ceiling(limit, cgroup));
             let limit = to_usize(limit);
             tracing::info!(limit, ceiling, "memory limit");
-            let limiter = MemoryLimiter::for_holder(
-                limit,
+            let limiter = MemoryLimiter::new(
+                MemoryLimits { limit, ceiling, in_use: bytes_in_use },
                 holder.clone(),
                 started,
                 memory_pressure.clone(),
                 metrics.clone(),
             );
             tokio::select! {
-                () = limiter.with_ceiling(ceiling, bytes_in_use).run(CHECK_INTERVAL) => return,
+                () = limiter.run(CHECK_INTERVAL) => return,
                 bytes = resized(cgroup, limits::memory) => cgroup = Some(bytes),
             }
         }

@@ -25,17 +25,8 @@ use super::freshness::scope::{Detail, ScopeContent};
 use super::health::FeedHealth;
 use super::list::PageSize;
 use super::list::memory::PageBytes;
-use super::metrics::{FaultCounters, FeedCounters};
+use super::metrics::FeedCounters;
 use super::ring::{self, ResumePosition, Ring, RingBounds, RingPoll, SubscriberDemand, SubscriberId};
-
-/// The capacity of a feed's ring.
-const DEFAULT_BOUNDS: RingBounds = RingBounds {
-    // At 1,000 changes a second of 4 KiB each, a subscriber may lag by 16 s.
-    log_bytes: 64 << 20,
-    // A list of up to 70,000 pods of 7 KiB is kept whole for subscribers that arrive shortly after. For a
-    // larger list, this bounds the read-ahead of its slowest reader.
-    list_bytes: 512 << 20,
-};
 
 /// The interval at which expired content is dropped from the ring.
 const RING_CLOCK_INTERVAL: Duration = Duration::from_secs(1);
@@ -64,7 +55,6 @@ pub struct FeedHandle {
     pub(super) relist: watch::Sender<Option<RoutineRelist>>,
     pub(super) probes: ProbeClient,
     counters: FeedCounters,
-    pub(super) faults: FaultCounters,
     pub(super) health: FeedHealth,
     consistency: Consistency,
     pub(super) definition: Arc<DefinitionCheck>,
@@ -81,12 +71,8 @@ pub struct FeedHandle {
 
 impl FeedHandle {
     /// Creates an empty feed. Its reflector serves the probes sent through `probes`.
-    pub fn new(probes: ProbeClient) -> Self {
-        Self::bounded(probes, DEFAULT_BOUNDS)
-    }
-
-    /// Like [`FeedHandle::new`], with custom ring bounds.
-    pub fn bounded(probes: ProbeClient, bounds: RingBounds) -> Self {
+    /// The mirror's earlier feeds may have used the same `counters`.
+    pub fn new(probes: ProbeClient, counters: FeedCounters, bounds: RingBounds) -> Self {
         Self {
             probes,
             ring: Mutex::new(Ring::new(bounds)),
@@ -97,8 +83,7 @@ impl FeedHandle {
             connection: Mutex::default(),
             facts: watch::Sender::new(None),
             relist: watch::Sender::new(None),
-            counters: FeedCounters::default(),
-            faults: FaultCounters::default(),
+            counters,
             health: FeedHealth::default(),
             consistency: Consistency::default(),
             definition: Arc::default(),
@@ -109,17 +94,6 @@ impl FeedHandle {
             page_bytes: PageBytes::default(),
             next_id: AtomicU64::new(FIRST_ASSIGNED_ID),
         }
-    }
-
-    /// Sets the counters, which the mirror's earlier feeds may have used too.
-    #[must_use]
-    pub fn with_counters(self, counters: FeedCounters) -> Self {
-        Self { counters, ..self }
-    }
-
-    #[must_use]
-    pub(crate) fn with_fault_counters(self, faults: FaultCounters) -> Self {
-        Self { faults, ..self }
     }
 
     /// The feed's counters.

@@ -42,13 +42,10 @@ pub struct FeedCounters {
     pub failed_ticks: Counter,
     /// Freshness probes that upstream rejected.
     pub refused_questions: Counter,
-}
-
-/// The faults of upstream that one mirror's feeds have found. The released [`FeedCounters`] can get no new field.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct FaultCounters {
-    pub(super) silent_watches: Counter,
-    pub(super) order_violations: Counter,
+    /// Watches that had stopped without ending.
+    pub silent_watches: Counter,
+    /// Events that upstream sent out of order.
+    pub order_violations: Counter,
 }
 
 impl FeedMetrics {
@@ -94,14 +91,6 @@ impl FeedMetrics {
         );
     }
 
-    pub(crate) fn faults_of(&self, resource: &GroupVersionResource) -> FaultCounters {
-        let label = [("resource", resource.to_string())];
-        FaultCounters {
-            silent_watches: self.silent_watches.get_or_create(&label).clone(),
-            order_violations: self.order_violations.get_or_create(&label).clone(),
-        }
-    }
-
     /// The counters of one mirror.
     pub fn of(&self, resource: &GroupVersionResource) -> FeedCounters {
         let label = [("resource", resource.to_string())];
@@ -115,6 +104,8 @@ impl FeedMetrics {
             ticks: of(&self.ticks),
             failed_ticks: of(&self.failed_ticks),
             refused_questions: of(&self.refused_questions),
+            silent_watches: of(&self.silent_watches),
+            order_violations: of(&self.order_violations),
         }
     }
 }

@@ -89,23 +89,32 @@ pub struct Reflector {
     ready_connection: Option<Box<Connection>>,
 }
 
+/// The collaborators of a [`Reflector`].
+#[derive(Debug)]
+pub struct ReflectorParts {
+    /// The apiservers to read from.
+    pub upstream: Upstream,
+    /// The mirror to read.
+    pub spec: Arc<MirrorSpec>,
+    /// The feed to fill.
+    pub feed: Arc<FeedHandle>,
+    /// The receiving end of the feed's probes.
+    pub prober: Prober,
+    /// The index of the instance to start at.
+    pub first_instance: usize,
+}
+
 impl Reflector {
-    /// Creates a reflector that starts at instance `first_instance`, which spreads mirrors over the
-    /// instances.
-    pub fn for_feed(
-        upstream: Upstream,
-        spec: Arc<MirrorSpec>,
-        feed: Arc<FeedHandle>,
-        prober: Prober,
-        first_instance: usize,
-    ) -> Self {
+    /// Creates a reflector; see [`Reflector::run`].
+    pub fn new(parts: ReflectorParts, timeouts: ReflectorTimeouts) -> Self {
+        let ReflectorParts { upstream, spec, feed, prober, first_instance } = parts;
         feed.definition.enable_for(&spec);
         let plan = FeedPlan::new(upstream.instances().len(), first_instance);
         Self {
             upstream,
             spec,
             feed,
-            timeouts: ReflectorTimeouts::default(),
+            timeouts,
             plan,
             evidence: HistoryEvidence::default(),
             continuity: Continuity::default(),
@@ -123,12 +132,6 @@ impl Reflector {
             definition: None,
             ready_connection: None,
         }
-    }
-
-    /// Sets the timeouts.
-    #[must_use]
-    pub fn with_timeouts(self, timeouts: ReflectorTimeouts) -> Self {
-        Self { timeouts, ..self }
     }
 
     /// Reads until it is dropped or the resource is gone. Starts when the first subscriber reports its

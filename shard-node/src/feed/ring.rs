@@ -47,6 +47,19 @@ pub struct RingBounds {
     pub list_bytes: usize,
 }
 
+impl Default for RingBounds {
+    /// The capacity of a feed's ring.
+    fn default() -> Self {
+        Self {
+            // At 1,000 changes a second of 4 KiB each, a subscriber may lag by 16 s.
+            log_bytes: 64 << 20,
+            // A list of up to 70,000 pods of 7 KiB is kept whole for subscribers that arrive shortly after. For a
+            // larger list, this bounds the read-ahead of its slowest reader.
+            list_bytes: 512 << 20,
+        }
+    }
+}
+
 /// The recent output of a feed, and its subscribers.
 #[derive(Debug)]
 pub struct Ring {

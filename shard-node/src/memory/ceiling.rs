@@ -35,14 +35,6 @@ use super::{MemoryHolder, MemoryLimiter, ReclaimStep};
 use crate::shard::cell::ShardCell;
 
 impl<H: MemoryHolder> MemoryLimiter<H> {
-    /// Makes the limiter enforce a `ceiling` in bytes. `in_use` returns the bytes of the process's heap and
-    /// sockets.
-    #[must_use]
-    pub fn with_ceiling(self, ceiling: usize, in_use: fn() -> usize) -> Self {
-        self.metrics.ceiling.set(i64::try_from(ceiling).unwrap_or(i64::MAX));
-        Self { ceiling, in_use, ..self }
-    }
-
     pub(super) fn enforce_ceiling(&self, cells: &[Arc<ShardCell>]) {
         let ceiling = self.ceiling;
         let measure = || (self.in_use)().saturating_sub(ceiling);

@@ -55,7 +55,18 @@ fn cell(seconds: &[u64]) -> Arc<ShardCell> {
 
 fn limiter(limit: usize, mirrors: &Arc<TwoMirrors>, pressure: &MemoryPressure) -> MemoryLimiter<TwoMirrors> {
     let started = Instant::now();
-    MemoryLimiter::for_holder(limit, mirrors.clone(), started, pressure.clone(), MemoryMetrics::default())
+    MemoryLimiter::new(
+        without_ceiling(limit),
+        mirrors.clone(),
+        started,
+        pressure.clone(),
+        MemoryMetrics::default(),
+    )
+}
+
+/// Limits only the memory that mirrors account for.
+fn without_ceiling(limit: usize) -> MemoryLimits {
+    MemoryLimits { limit, ceiling: usize::MAX, in_use: || 0 }
 }
 
 fn accounted(mirrors: &TwoMirrors) -> usize {
@@ -89,8 +100,13 @@ async fn memory_is_freed_in_order_and_requests_are_refused_last() {
     let pressure = MemoryPressure::default();
     let metrics = MemoryMetrics::default();
     let enforce = |limit: usize| {
-        let limiter =
-            MemoryLimiter::for_holder(limit, mirrors.clone(), started, pressure.clone(), metrics.clone());
+        let limiter = MemoryLimiter::new(
+            without_ceiling(limit),
+            mirrors.clone(),
+            started,
+            pressure.clone(),
+            metrics.clone(),
+        );
         limiter.check();
     };
     let steps = || {
@@ -136,8 +152,8 @@ async fn cached_responses_are_dropped_first() {
     let total = accounted(&mirrors);
     mirrors.responses.store(1_000, Ordering::Relaxed);
     let enforce = |limit| {
-        MemoryLimiter::for_holder(
-            limit,
+        MemoryLimiter::new(
+            without_ceiling(limit),
             mirrors.clone(),
             started,
             MemoryPressure::default(),
@@ -244,8 +260,8 @@ async fn a_loading_mirror_is_abandoned_between_two_checks_and_costs_the_others_n
     let mirrors = Arc::new(UsedMirrors(Mutex::new(mirrors)));
     let pressure = MemoryPressure::default();
     let metrics = MemoryMetrics::default();
-    let limiter = MemoryLimiter::for_holder(
-        100_000,
+    let limiter = MemoryLimiter::new(
+        without_ceiling(100_000),
         mirrors.clone(),
         Instant::now(),
         pressure.clone(),
@@ -271,8 +287,8 @@ async fn a_loaded_mirror_is_abandoned_before_any_request_is_refused() {
     list_into(&large, 60_000, true);
     let mirrors = Arc::new(UsedMirrors(Mutex::new(vec![("small", cell(&[])), ("large", large)])));
     let pressure = MemoryPressure::default();
-    MemoryLimiter::for_holder(
-        65_000,
+    MemoryLimiter::new(
+        without_ceiling(65_000),
         mirrors.clone(),
         Instant::now(),
         pressure.clone(),
@@ -289,14 +305,14 @@ async fn memory_that_no_mirror_accounts_for_costs_old_events_and_stalled_readers
     let pressure = MemoryPressure::default();
     let metrics = MemoryMetrics::default();
     let check = |in_use| {
-        let limiter = MemoryLimiter::for_holder(
-            1_600 << 20,
+        let limiter = MemoryLimiter::new(
+            MemoryLimits { limit: 1_600 << 20, ceiling: 1_700 << 20, in_use },
             mirrors.clone(),
             started,
             pressure.clone(),
             metrics.clone(),
         );
-        limiter.with_ceiling(1_700 << 20, in_use).check();
+        limiter.check();
         (events(&mirrors.used), pressure.is_short_of_memory())
     };
     assert_eq!(check(|| 1_700 << 20), (4, false));

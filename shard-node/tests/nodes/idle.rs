@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use weir_core::{MirrorId, SlotSet};
 use weir_daemon::memory_pressure::MemoryPressure;
 use weir_proto::session::UnmirroredReason;
-use weir_shard_node::memory::{MemoryLimiter, MemoryMetrics};
+use weir_shard_node::memory::{MemoryLimiter, MemoryLimits, MemoryMetrics};
 use weir_shard_node::shard::SessionId;
 use weir_shard_node::shard::cell::OutboxNotify;
 
@@ -73,8 +73,8 @@ async fn at_the_memory_limit_mirrors_without_sessions_stop_first() {
     until("both have content", || attached.cell.window().is_some() && unused.cell.window().is_some()).await;
     let total = attached.cell.stats().accounted() + unused.cell.stats().accounted();
     let check = |limit: usize| {
-        MemoryLimiter::for_holder(
-            limit,
+        MemoryLimiter::new(
+            without_ceiling(limit),
             node.host.clone(),
             node.host.started(),
             MemoryPressure::default(),
@@ -95,4 +95,9 @@ async fn at_the_memory_limit_mirrors_without_sessions_stop_first() {
     assert_eq!(node.host.attach(&pods()).await.unwrap_err(), UnmirroredReason::Forbidden);
     assert!(!node.host.is_started(&pods()), "it does not load again during its backoff");
     node.host.attach(&nodes()).await.expect("an unused mirror that was ended has no backoff");
+}
+
+/// Limits only the memory that mirrors account for.
+fn without_ceiling(limit: usize) -> MemoryLimits {
+    MemoryLimits { limit, ceiling: usize::MAX, in_use: || 0 }
 }

@@ -15,7 +15,9 @@ use weir_daemon::{Lifecycle, StopCause};
 use weir_peer::members::{Members, NodeAddress, StaticNode};
 use weir_peer::{Dialer, PeerPort, PeerServer};
 use weir_shard_node::feed::metrics::FeedMetrics;
-use weir_shard_node::feed_registry::{FeedRegistry, FeedRegistryMetrics};
+use weir_shard_node::feed_registry::{
+    FeedRegistry, FeedRegistryMetrics, FeedRegistryOptions, FeedRegistryParts,
+};
 use weir_shard_node::follower::FollowTimeouts;
 use weir_shard_node::host::{Host, HostMetrics, HostParts, HostedMirror, IDLE_TIMEOUT};
 use weir_shard_node::rpc::ShardService;
@@ -255,13 +257,15 @@ impl TestNode {
     /// A separate feed registry on the node's upstream, with a short idle timeout.
     pub(crate) fn short_lived_feeds(&self) -> Arc<FeedRegistry> {
         let upstream = self.host.feeds().upstream().clone();
-        let feeds = FeedRegistry::with_metrics(
+        let parts = FeedRegistryParts {
             upstream,
-            self.lifecycle.clone(),
-            FeedMetrics::default(),
-            FeedRegistryMetrics::default(),
-        );
-        Arc::new(feeds.with_idle_timeout(Duration::from_millis(100)))
+            lifecycle: self.lifecycle.clone(),
+            feed_metrics: FeedMetrics::default(),
+            metrics: FeedRegistryMetrics::default(),
+        };
+        let mut options = FeedRegistryOptions::default();
+        options.idle_timeout = Duration::from_millis(100);
+        Arc::new(FeedRegistry::new(parts, options))
     }
 
     /// Whether it runs a feed of pods that has subscribers.

@@ -165,7 +165,7 @@ impl Reflector {
     /// The next watch uses the same connection, since another would be a break in contact and cost a comparison.
     fn on_silence(&self) -> AfterWatch {
         warn!(resource = %self.spec.id.resource, "the feed's watch has stopped without ending; opening it again");
-        self.feed.faults.silent_watches.inc();
+        self.feed.counters().silent_watches.inc();
         self.on_lost_watch();
         AfterWatch::Continue
     }

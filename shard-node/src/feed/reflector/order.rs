@@ -94,7 +94,7 @@ impl Reflector {
     pub(super) fn on_broken_order(&mut self, error: &ReadError) -> Duration {
         let error: &dyn std::error::Error = error;
         warn!(resource = %self.spec.id.resource, error, "upstream has sent an event out of order; listing again");
-        self.feed.faults.order_violations.inc();
+        self.feed.counters().order_violations.inc();
         self.start_history(self.feed.history().next());
         self.order_backoff.next_delay(Instant::now())
     }

@@ -5,6 +5,8 @@ use weir_core::History;
 use super::*;
 use crate::feed::freshness::probe_channel;
 use crate::feed::handle::FeedHandle;
+use crate::feed::metrics::FeedCounters;
+use crate::feed::ring::RingBounds;
 use crate::feed::ring::{ResumePosition, SubscriberId};
 
 /// The padding of each statement's object.
@@ -49,7 +51,8 @@ impl MemoryHolder for FedMirror {
 impl FedMirror {
     /// The statements are 9 to 0 s old, and the subscriber has read the oldest `read` of them.
     fn new(counted: fn(&Arc<FeedHandle>) -> CountedRing, read: u64) -> Arc<Self> {
-        let feed = Arc::new(FeedHandle::new(probe_channel(None).0));
+        let feed =
+            Arc::new(FeedHandle::new(probe_channel(None).0, FeedCounters::default(), RingBounds::default()));
         let pod = Pod { padding: EVENT_BYTES, ..Pod::new("ns", "pod", "uid") };
         for at in 2..=11 {
             feed.update_ring(|ring| {
@@ -66,8 +69,8 @@ impl FedMirror {
     fn enforce(self: &Arc<Self>, statements: usize) -> (usize, usize) {
         let limit = statements * EVENT_BYTES + EVENT_BYTES / 2;
         let pressure = MemoryPressure::default();
-        MemoryLimiter::for_holder(
-            limit,
+        MemoryLimiter::new(
+            without_ceiling(limit),
             self.clone(),
             Instant::now(),
             pressure.clone(),

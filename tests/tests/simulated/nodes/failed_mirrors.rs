@@ -1,7 +1,7 @@
 //! A resource that cannot be listed or does not fit in memory is passed through until it can be mirrored.
 //! Other mirrors are unaffected.
 
-use weir_shard_node::memory::{MemoryHolder, MemoryLimiter, MemoryMetrics};
+use weir_shard_node::memory::{MemoryHolder, MemoryLimiter, MemoryLimits, MemoryMetrics};
 use weir_sim::RequestFilter;
 
 use crate::oracle::Selection;
@@ -52,8 +52,8 @@ async fn full_nodes_keep_their_mirrors_and_new_resources_pass_through() {
     world.until("both replicas carry config maps", || replicas.iter().all(is_serving)).await;
     let check = |node: usize, limit: usize| {
         let host = world.fleet().host(node);
-        MemoryLimiter::for_holder(
-            limit,
+        MemoryLimiter::new(
+            without_ceiling(limit),
             host.clone(),
             host.started(),
             host.memory_pressure().clone(),
@@ -89,8 +89,8 @@ async fn a_mirror_that_does_not_fit_on_the_nodes_is_abandoned_while_it_loads() {
             let host = world.fleet().host(node);
             let used_bytes: usize = host.cells().iter().map(|cell| cell.stats().accounted()).sum();
             let memory_pressure = host.memory_pressure().clone();
-            MemoryLimiter::for_holder(
-                used_bytes + 100_000,
+            MemoryLimiter::new(
+                without_ceiling(used_bytes + 100_000),
                 host.clone(),
                 host.started(),
                 memory_pressure,
@@ -122,8 +122,19 @@ async fn every_node_gives_up_the_mirror_that_is_in_less_demand_at_the_proxy() {
         let host = world.fleet().host(world.fleet().of_shard(shard)[0]);
         let limit = host.cells().iter().map(|cell| cell.stats().accounted()).sum::<usize>() - 1;
         let pressure = host.memory_pressure().clone();
-        MemoryLimiter::for_holder(limit, host.clone(), host.started(), pressure, MemoryMetrics::default())
-            .check();
+        MemoryLimiter::new(
+            without_ceiling(limit),
+            host.clone(),
+            host.started(),
+            pressure,
+            MemoryMetrics::default(),
+        )
+        .check();
         assert_eq!(ids.each_ref().map(|id| host.is_started(id)), [false, true], "shard {shard}");
     }
+}
+
+/// Limits only the memory that mirrors account for.
+fn without_ceiling(limit: usize) -> MemoryLimits {
+    MemoryLimits { limit, ceiling: usize::MAX, in_use: || 0 }
 }

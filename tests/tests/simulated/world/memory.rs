@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use weir_daemon::memory_pressure::MemoryPressure;
 use weir_proxy::PassCause;
 use weir_proxy::mirror::registry::Mirrors;
-use weir_shard_node::memory::{MemoryHolder, MemoryLimiter, MemoryMetrics};
+use weir_shard_node::memory::{MemoryHolder, MemoryLimiter, MemoryLimits, MemoryMetrics};
 use weir_shard_node::shard::cell::ShardCell;
 use weir_sim::{Fault, InstanceId, Node, Op, RequestFilter};
 
@@ -50,8 +50,8 @@ impl Limiters {
         holder: Arc<H>,
         started: Instant,
     ) {
-        let limiter = MemoryLimiter::for_holder(
-            limit,
+        let limiter = MemoryLimiter::new(
+            without_ceiling(limit),
             holder,
             started,
             MemoryPressure::default(),
@@ -80,8 +80,8 @@ impl World {
     pub(crate) fn check_memory(&self, limit: usize, aged: u64) {
         let started = self.mirrors.started().checked_sub(Duration::from_secs(aged)).unwrap();
         let metrics = MemoryMetrics::default();
-        let limiter: MemoryLimiter<Mirrors> = MemoryLimiter::for_holder(
-            limit,
+        let limiter: MemoryLimiter<Mirrors> = MemoryLimiter::new(
+            without_ceiling(limit),
             self.mirrors.clone(),
             started,
             self.memory_pressure.clone(),
@@ -184,8 +184,8 @@ impl World {
     /// Runs one check that finds a process over its limit with nothing to free. `None` selects the proxy.
     pub(crate) fn exhaust_memory(&self, memory_pressure: Option<&MemoryPressure>) {
         let memory_pressure = memory_pressure.unwrap_or(&self.memory_pressure).clone();
-        MemoryLimiter::for_holder(
-            0,
+        MemoryLimiter::new(
+            without_ceiling(0),
             Arc::new(Unfreeable),
             Instant::now(),
             memory_pressure,
@@ -193,4 +193,9 @@ impl World {
         )
         .check();
     }
+}
+
+/// Limits only the memory that mirrors account for.
+fn without_ceiling(limit: usize) -> MemoryLimits {
+    MemoryLimits { limit, ceiling: usize::MAX, in_use: || 0 }
 }

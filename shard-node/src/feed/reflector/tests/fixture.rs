@@ -141,8 +141,9 @@ impl FeedFixture {
         let tick = Tick::of(&spec, &"team-0".parse().unwrap(), &counters);
         let (probes, prober) = freshness::probe_channel(tick);
         let bounds = RingBounds { log_bytes, list_bytes: 1 << 20 };
-        let feed = Arc::new(FeedHandle::bounded(probes, bounds).with_counters(counters));
-        let reader = Reflector::for_feed(upstream, spec, feed.clone(), prober, 0).with_timeouts(timeouts);
+        let feed = Arc::new(FeedHandle::new(probes, counters, bounds));
+        let parts = ReflectorParts { upstream, spec, feed: feed.clone(), prober, first_instance: 0 };
+        let reader = Reflector::new(parts, timeouts);
         let stop = lifecycle.token().clone();
         lifecycle.spawn("feed", async move {
             let _ = stop.run_until_cancelled(reader.run()).await;
