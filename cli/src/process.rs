@@ -87,13 +87,8 @@ impl Process {
                 let port = port.map_err(|error| CliError::usage("--admin", error))?;
                 let monitor =
                     Monitor::start(role, &common.mirror, readiness.clone(), certificates.clone(), &lifecycle);
-                let admin = Admin::start_with_routes(
-                    port,
-                    readiness.clone(),
-                    metrics.clone(),
-                    monitor.routes(),
-                    &lifecycle,
-                );
+                let admin =
+                    Admin::start(port, readiness.clone(), metrics.clone(), monitor.routes(), &lifecycle);
                 print_line(&format!("admin: http://{}", admin.local_address()));
                 (Some(admin), Some(monitor))
             }

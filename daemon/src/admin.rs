@@ -93,14 +93,9 @@ impl AdminPort {
 }
 
 impl Admin {
-    /// Serves on `port` until [`Admin::shutdown`]. Marks `readiness` as draining when the process starts to shut
+    /// Serves the standard paths and `routes` on `port` until [`Admin::shutdown`]. Marks `readiness` as draining when the process starts to shut
     /// down.
-    pub fn start(port: AdminPort, readiness: Readiness, metrics: Metrics, lifecycle: &Lifecycle) -> Self {
-        Self::start_with_routes(port, readiness, metrics, Vec::new(), lifecycle)
-    }
-
-    /// Like [`Admin::start`], and also serves `routes`.
-    pub fn start_with_routes(
+    pub fn start(
         port: AdminPort,
         readiness: Readiness,
         metrics: Metrics,

@@ -153,10 +153,6 @@ impl Passthrough {
 
     /// Like [`Self::forward`], for a get or list. Buffers the first MiB and retries if the response fails
     /// before that, because a mirror would have served the read despite a broken connection.
-    pub async fn forward_read(&self, request: Request<Incoming>, reason: PassReason) -> Response<PassedBody> {
-        self.forward_boxed_read(request.map(boxed_body), reason).await
-    }
-
     pub(crate) async fn forward_boxed_read(
         &self,
         request: Request<RequestBody>,

@@ -69,7 +69,7 @@ pub(crate) fn donors_among(
 }
 
 /// Donors of one history and serialization, each with the slots to copy from it. Together they hold a shard.
-pub(crate) type Parts = Vec<(Donor, SlotSet)>;
+pub type Parts = Vec<(Donor, SlotSet)>;
 
 /// Finds the ways to copy these slots, best first: each replica, or else several nodes together.
 pub(crate) async fn find_parts(nodes: &PeerNodes, mirror: &MirrorId, slots: SlotSet) -> Vec<Parts> {
@@ -98,21 +98,8 @@ fn split_among(nodes: &[(NodeAddress, Windows)], mirror: &MirrorId, mut missing:
     missing.is_empty().then_some(parts)
 }
 
-/// Copies the first donor that can be copied, and returns false if none can. `started` is the epoch of the
-/// store's clock.
-pub async fn copy_replica(
-    nodes: &PeerNodes,
-    donors: &[Donor],
-    spec: &MirrorSpec,
-    cell: &ShardCell,
-    started: Instant,
-) -> bool {
-    let ways: Vec<_> = donors.iter().map(|donor| vec![(donor.clone(), cell.slots())]).collect();
-    copy_parts(nodes, &ways, spec, cell, started).await
-}
-
-/// Like [`copy_replica`], for the result of [`find_parts`].
-pub(crate) async fn copy_parts(
+/// Copies the first of the `ways` that works, and returns false if none does. `started` is the epoch of the store's clock.
+pub async fn copy_parts(
     nodes: &PeerNodes,
     ways: &[Parts],
     spec: &MirrorSpec,

@@ -37,11 +37,6 @@ pub enum ExportError {
 }
 
 impl Upstream {
-    /// Builds a kubeconfig for clients of weir at `server`, with weir's own user and `ca_pem` as the CA.
-    pub fn export_kubeconfig(&self, server: &str, ca_pem: Option<&str>) -> Result<String, ExportError> {
-        self.encode(cluster(server, ca_pem), self.forwardable_user(self.is_front_proxy())?)
-    }
-
     /// Builds a kubeconfig for clients on this machine, for the listener at `address`.
     ///
     /// If weir's own user could not authenticate through weir and `address` is a loopback address, the user is
@@ -64,7 +59,7 @@ impl Upstream {
         let chain = tls.serving_chain();
         let ca_pem = tls.ca_pem().map_or_else(|| to_pem(&chain), str::to_owned);
         let tls_server_name = chain.first().and_then(|leaf| trust::server_name(leaf, host));
-        self.encode(Cluster { tls_server_name, ..cluster(&server, Some(&ca_pem)) }, user)
+        self.encode(Cluster { tls_server_name, ..cluster(&server, &ca_pem) }, user)
     }
 
     /// A certificate reaches upstream only through a front proxy whose listener trusts it.
@@ -137,10 +132,10 @@ impl Upstream {
     }
 }
 
-fn cluster(server: &str, ca_pem: Option<&str>) -> Cluster {
+fn cluster(server: &str, ca_pem: &str) -> Cluster {
     Cluster {
         server: Some(server.to_owned()),
-        certificate_authority_data: ca_pem.map(|pem| STANDARD.encode(pem)),
+        certificate_authority_data: Some(STANDARD.encode(ca_pem)),
         ..Cluster::default()
     }
 }

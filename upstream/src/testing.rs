@@ -71,6 +71,8 @@ pub(crate) struct TestServer {
 #[derive(Clone)]
 pub(crate) struct Authority {
     pub(crate) ca_pem: String,
+    pub(crate) server_pem: String,
+    pub(crate) server_key_pem: String,
     pub(crate) client_pem: String,
     pub(crate) client_key_pem: String,
     config: Arc<ServerConfig>,
@@ -113,6 +115,8 @@ impl Authority {
         config.alpn_protocols = alpn.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
         Self {
             ca_pem: ca.pem(),
+            server_pem: server.pem(),
+            server_key_pem: server_key.serialize_pem(),
             client_pem: client.pem(),
             client_key_pem: client_key.serialize_pem(),
             config: Arc::new(config),

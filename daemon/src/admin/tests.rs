@@ -30,7 +30,7 @@ fn start() -> Running {
     let readiness = Readiness::new();
     let port = AdminPort::bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
     let metrics = Metrics::new("test", &lifecycle);
-    let admin = Admin::start(port, readiness.clone(), metrics, &lifecycle);
+    let admin = Admin::start(port, readiness.clone(), metrics, Vec::new(), &lifecycle);
     Running { admin, readiness, lifecycle }
 }
 

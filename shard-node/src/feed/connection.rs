@@ -63,13 +63,13 @@ impl FeedConnection {
     ) -> Result<ListSummary, ReadError> {
         let Self { connection, spec, feed, timeout, definition } = self;
         let _listing = feed.health.on_list();
-        let mut pager = ListPager::start(&connection, &spec, list, feed.page_size.get());
+        let mut pager = ListPager::start(&spec, list, feed.page_size.get());
         pager.page_bytes = Some(&feed.page_bytes);
         let mut retry = PageRetry::new(&connection, &spec, feed.with_ring(Ring::release));
         let mut objects = 0;
         loop {
             let page_timeout = timeout * u32::try_from(pager.grow(objects) / PAGE_SIZE).unwrap_or(1);
-            let page = with_timeout(page_timeout, pager.next_page_on(retry.connection())).await?;
+            let page = with_timeout(page_timeout, pager.next_page(retry.connection())).await?;
             if pager.seq > 0 && page.as_ref().is_err_and(ListingError::is_expired) {
                 feed.page_size.grow();
             }

@@ -71,7 +71,6 @@ pub struct Page {
 /// A list in progress.
 #[derive(Debug)]
 pub struct ListPager<'a> {
-    connection: &'a Connection,
     spec: &'a MirrorSpec,
     list: ListId,
     size: usize,
@@ -137,18 +136,8 @@ impl ListingError {
 
 impl<'a> ListPager<'a> {
     /// Starts a list. Its resourceVersion is unset, so upstream returns its most recent state.
-    pub fn start(connection: &'a Connection, spec: &'a MirrorSpec, list: ListId, size: usize) -> Self {
-        Self {
-            connection,
-            spec,
-            list,
-            size,
-            seq: 0,
-            is_exact: false,
-            at: None,
-            continue_token: None,
-            page_bytes: None,
-        }
+    pub fn start(spec: &'a MirrorSpec, list: ListId, size: usize) -> Self {
+        Self { spec, list, size, seq: 0, is_exact: false, at: None, continue_token: None, page_bytes: None }
     }
 
     /// Lists at exactly the revision `at`.
@@ -164,13 +153,9 @@ impl<'a> ListPager<'a> {
         self.size
     }
 
-    /// Fetches the next page. Its last chunk shows whether the list is complete.
-    pub async fn next_page(&mut self) -> Result<Page, ListingError> {
-        self.next_page_on(self.connection).await
-    }
-
-    /// Reads the next page over this connection. After an error, the next call requests the same page.
-    pub(super) async fn next_page_on(&mut self, connection: &Connection) -> Result<Page, ListingError> {
+    /// Reads the next page over this connection. Its last chunk shows whether the list is complete.
+    /// After an error, the next call requests the same page.
+    pub(super) async fn next_page(&mut self, connection: &Connection) -> Result<Page, ListingError> {
         let target = RequestTarget::collection(&self.spec.id.resource, None).with_param("limit", self.size);
         let target = table::with_row_options(self.spec, target);
         let path = match (&self.continue_token, self.at.filter(|_| self.is_exact)) {

@@ -242,9 +242,10 @@ async fn an_unreachable_donor_is_skipped() {
         ..(*donor).clone()
     };
     let started = Instant::now();
-    assert!(!warm::copy_replica(node.host.nodes(), &donors[..1], &donor.spec, &copy.cell, started).await);
+    let ways: Vec<_> = donors.iter().map(|donor| vec![(donor.clone(), copy.cell.slots())]).collect();
+    assert!(!warm::copy_parts(node.host.nodes(), &ways[..1], &donor.spec, &copy.cell, started).await);
     assert_eq!(copy.cell.window(), None);
-    assert!(warm::copy_replica(node.host.nodes(), &donors, &donor.spec, &copy.cell, started).await);
+    assert!(warm::copy_parts(node.host.nodes(), &ways, &donor.spec, &copy.cell, started).await);
     assert_equal(&copy, &donor);
 }
 
@@ -267,7 +268,8 @@ async fn a_replica_supplies_the_log_that_upstream_has_lost() {
         ..(*original).clone()
     };
     let started = Instant::now();
-    assert!(warm::copy_replica(node.host.nodes(), &[donor], &original.spec, &copied.cell, started).await);
+    let ways = [vec![(donor, copied.cell.slots())]];
+    assert!(warm::copy_parts(node.host.nodes(), &ways, &original.spec, &copied.cell, started).await);
     let before = copied.cell.window().unwrap();
     world.write(100);
     world.compare(&[&replica]).await;

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use http::{Request, header};
 use serde_json::json;
 use weir_daemon::Lifecycle;
+use weir_daemon::clients::{ClientTls, ListenerCertificate};
 
 use super::{ReloadCause, reload::RELOAD_INTERVAL};
 use crate::{
@@ -101,7 +102,8 @@ async fn a_client_certificate_is_presented_on_own_connections_only() {
         assert!(upstream.credentials().remedy_for_unauthorized().contains("--client-ca-file"));
         assert_eq!(own_identity(&upstream).await, "|||true");
         assert_eq!(forwarded_identity(&upstream).await, "|||false");
-        let error = upstream.export_kubeconfig("https://127.0.0.1:1", None).unwrap_err();
+        let tls = ClientTls::new(ListenerCertificate::SelfSigned { names: Vec::new() }, None).unwrap();
+        let error = upstream.export_listener_kubeconfig("0.0.0.0:1".parse().unwrap(), &tls).unwrap_err();
         assert!(error.to_string().contains("client certificate"));
     }
 }
@@ -238,7 +240,11 @@ async fn an_exported_kubeconfig_has_the_same_user_and_the_given_server() {
     let lifecycle = Lifecycle::new();
     let server = echo_server(&lifecycle, ServerProtocol::Http2).await;
     let upstream = server.upstream(&lifecycle, &json!({"token": "abc"})).await;
-    let text = upstream.export_kubeconfig(&server.url().to_string(), Some(&server.authority.ca_pem)).unwrap();
+    let chain = TestFile::new(&format!("{}{}", server.authority.server_pem, server.authority.ca_pem));
+    let key = TestFile::new(&server.authority.server_key_pem);
+    let files = ListenerCertificate::Files { certificate: chain.path.clone(), key: key.path.clone() };
+    let tls = ClientTls::new(files, None).unwrap();
+    let text = upstream.export_listener_kubeconfig(server.address, &tls).unwrap();
     let file = TestFile::new(&text);
     let origin = Origin::Kubeconfig { path: Some(file.path.clone()), context: Some("weir".to_owned()) };
     let again = Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, &lifecycle).await.unwrap();

@@ -151,12 +151,12 @@ async fn compute_digest(
     at: ResourceVersion,
     page_timeout: Duration,
 ) -> Result<Option<MirrorDigest>, ReadError> {
-    let mut pager = ListPager::start(connection, spec, ListId(0), PAGE_SIZE).exactly(at);
+    let mut pager = ListPager::start(spec, ListId(0), PAGE_SIZE).exactly(at);
     let mut retry = PageRetry::new(connection, spec, Some(release));
     let mut digest = MirrorDigest::new(at);
     let mut is_complete = false;
     while !is_complete {
-        let page = match with_timeout(page_timeout, pager.next_page_on(retry.connection())).await? {
+        let page = match with_timeout(page_timeout, pager.next_page(retry.connection())).await? {
             Err(ListingError::Request(error)) if matches!(error.code(), Some(410 | 504)) => return Ok(None),
             page => retry.check(page).await?,
         };
