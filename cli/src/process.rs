@@ -165,7 +165,7 @@ async fn until_stdin_ends(lifecycle: Lifecycle) {
         let _ = tokio::io::copy(&mut tokio::io::stdin(), &mut tokio::io::sink()).await;
     };
     if lifecycle.token().run_until_cancelled(eof).await.is_some() {
-        lifecycle.stop(StopCause::Asked);
+        lifecycle.stop(StopCause::Requested);
     }
 }
 

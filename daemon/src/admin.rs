@@ -126,14 +126,14 @@ impl Admin {
     /// Stops the server after waiting briefly for in-flight responses. Call it once all other tasks have
     /// exited.
     pub async fn shutdown(self) {
-        self.tasks.stop(StopCause::Asked);
+        self.tasks.stop(StopCause::Requested);
         self.tasks.stopped(SHUTDOWN_TIMEOUT).await;
     }
 }
 
 impl Drop for Admin {
     fn drop(&mut self) {
-        self.tasks.stop(StopCause::Asked);
+        self.tasks.stop(StopCause::Requested);
     }
 }
 

@@ -67,7 +67,7 @@ enum ServingCertificate {
 
 /// Whether client certificates authenticate.
 enum ClientAuth {
-    Disabled { config: Arc<ServerConfig>, asking: Arc<ServerConfig> },
+    Disabled { config: Arc<ServerConfig>, requesting_certificate: Arc<ServerConfig> },
     Enabled(Reloadable<ClientCa, TlsError>),
 }
 
@@ -94,7 +94,10 @@ impl ClientTls {
         let client_auth = match client_ca {
             None => ClientAuth::Disabled {
                 config: server_config(serving.clone(), None)?,
-                asking: server_config(serving.clone(), Some(Arc::new(ignored::IgnoreCertificate)))?,
+                requesting_certificate: server_config(
+                    serving.clone(),
+                    Some(Arc::new(ignored::IgnoreCertificate)),
+                )?,
             },
             Some(path) => ClientAuth::Enabled(load_client_ca(&serving, path)?),
         };

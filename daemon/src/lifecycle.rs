@@ -54,7 +54,7 @@ struct TaskEntry {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StopCause {
     /// [`Lifecycle::stop`] was called.
-    Asked,
+    Requested,
     /// The process received a signal.
     Signal(Signal),
     /// A critical task exited before shutdown.
@@ -253,7 +253,7 @@ impl Shared {
     }
 
     fn stopped(&self, left: Vec<Cow<'static, str>>) -> Stopped {
-        Stopped { cause: self.cause.get().cloned().unwrap_or(StopCause::Asked), left }
+        Stopped { cause: self.cause.get().cloned().unwrap_or(StopCause::Requested), left }
     }
 
     fn table(&self) -> MutexGuard<'_, TaskTable> {
@@ -295,7 +295,7 @@ impl StopCause {
     /// Whether the cause is an internal failure, which warrants a nonzero exit code.
     pub fn is_fault(&self) -> bool {
         match self {
-            Self::Asked | Self::Signal(_) => false,
+            Self::Requested | Self::Signal(_) => false,
             Self::Ended { .. } | Self::Panicked { .. } => true,
         }
     }
@@ -304,7 +304,7 @@ impl StopCause {
 impl fmt::Display for StopCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Asked => f.write_str("shutdown requested"),
+            Self::Requested => f.write_str("shutdown requested"),
             Self::Signal(signal) => write!(f, "{signal}"),
             Self::Ended { task } => write!(f, "the task {task:?} ended"),
             Self::Panicked { task } => write!(f, "the task {task:?} panicked"),

@@ -360,7 +360,7 @@ impl Passthrough {
 
 /// Stands in for the response to a sharded read that was not sent. The handler sees its extension, and decides again.
 fn withheld_response(error: &ForwardError) -> Option<Response<PassedBody>> {
-    let ForwardError::Answer(cause) = error else { return None };
+    let ForwardError::Response(cause) = error else { return None };
     let ignored = *cause.downcast_ref::<SelectorIgnored>()?;
     let mut response = refusal::response(&Status::not_acceptable(ignored.to_string()), Encoding::Json);
     response.extensions_mut().insert(ignored);
@@ -405,7 +405,7 @@ fn error_status(error: &ForwardError, if_broken: fn() -> Status) -> Status {
         }
         ForwardError::Unreachable(_) => refusal::unreachable(),
         ForwardError::Malformed(_) => Status::bad_request("the request is malformed and cannot be forwarded"),
-        ForwardError::Broken(_) | ForwardError::Answer(_) | ForwardError::Timeout => if_broken(),
+        ForwardError::Broken(_) | ForwardError::Response(_) | ForwardError::Timeout => if_broken(),
     }
 }
 

@@ -17,7 +17,7 @@
 //! The limit applies to accounted bytes, which fall as soon as something is freed. `ceiling` applies to all others too,
 //! and says what bounds each of them.
 //!
-//! A new cache counts in [`MemoryHolder::other_bytes`], and is freed in [`MemoryHolder::drop_answers`]. Anything that needs its
+//! A new cache counts in [`MemoryHolder::other_bytes`], and is freed in [`MemoryHolder::drop_cached_responses`]. Anything that needs its
 //! own place in the order is a new `ReclaimStep`. `ceiling` has a shorter list of steps, which may need it too.
 
 mod abandoned;
@@ -74,7 +74,7 @@ pub trait MemoryHolder {
     /// Accounted bytes outside the shards.
     fn other_bytes(&self) -> usize;
     /// Drops some or all cached responses, and shortens the hubs. Returns the bytes freed.
-    fn drop_answers(&self) -> usize;
+    fn drop_cached_responses(&self) -> usize;
     /// Stops unused mirrors, least recently used first, until `wanted` bytes are freed. Returns the bytes
     /// freed.
     fn end_idle(&self, wanted: usize) -> usize;
@@ -229,7 +229,7 @@ impl<H: MemoryHolder> MemoryLimiter<H> {
     fn drop_responses(&self, wanted: usize) -> usize {
         let mut freed = 0;
         while freed < wanted {
-            match self.holder.drop_answers() {
+            match self.holder.drop_cached_responses() {
                 0 => break,
                 bytes => freed += bytes,
             }
@@ -269,7 +269,7 @@ impl<H: MemoryHolder> MemoryLimiter<H> {
     /// Abandons those candidates that have no room, the least wanted first, until `wanted` bytes are freed. Returns the bytes freed.
     fn abandon(&self, is_candidate: fn(&Footprint) -> bool, wanted: usize) -> usize {
         let mut ranking = self.ranking.lock();
-        let mut mirrors = ranking.losers(self.holder.footprints(), wanted, self.limit);
+        let mut mirrors = ranking.to_abandon(self.holder.footprints(), wanted, self.limit);
         mirrors.retain(is_candidate);
         mirrors.reverse();
         free_until(wanted, mirrors, |mirror| {

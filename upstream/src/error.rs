@@ -174,7 +174,7 @@ pub enum ForwardError {
     Broken(#[source] hyper::Error),
     /// The response body was truncated or too large.
     #[error("cannot read the response body")]
-    Answer(#[source] BoxError),
+    Response(#[source] BoxError),
     /// The response timed out.
     #[error("timed out waiting for the response")]
     Timeout,
@@ -322,7 +322,7 @@ impl ForwardError {
             Self::Unreachable(source) => source.kind(),
             Self::Malformed(_) => FailureKind::Malformed,
             Self::Broken(source) => broken_kind(source),
-            Self::Answer(_) => FailureKind::Closed,
+            Self::Response(_) => FailureKind::Closed,
             Self::Timeout => FailureKind::Timeout,
         }
     }

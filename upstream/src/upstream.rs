@@ -202,7 +202,7 @@ impl Upstream {
         match error {
             ForwardError::Unreachable(error) => error.is_outage() || self.is_suspect(),
             ForwardError::Broken(_) | ForwardError::Timeout => self.is_suspect(),
-            ForwardError::Malformed(_) | ForwardError::Answer(_) => false,
+            ForwardError::Malformed(_) | ForwardError::Response(_) => false,
         }
     }
 

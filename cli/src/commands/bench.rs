@@ -102,7 +102,7 @@ pub(crate) async fn bench(arguments: BenchArguments) -> Result<(), CliError> {
         }
     });
     let measured = measure(arguments, &lifecycle).await;
-    lifecycle.stop(StopCause::Asked);
+    lifecycle.stop(StopCause::Requested);
     measured
 }
 

@@ -134,7 +134,7 @@ async fn get(running: &Running, path: &str) -> (u16, String, String) {
     let body = response.into_body().collect().await.unwrap().to_bytes();
     drop(connection);
     // Close the connection, or weir would wait for this client at shutdown.
-    lifecycle.stop(StopCause::Asked);
+    lifecycle.stop(StopCause::Requested);
     assert!(lifecycle.stopped(LIMIT).await.left.is_empty());
     (code, answered_by, String::from_utf8(body.to_vec()).unwrap())
 }

@@ -47,7 +47,7 @@ impl Clients {
 
 impl Drop for Clients {
     fn drop(&mut self) {
-        self.lifecycle.stop(StopCause::Asked);
+        self.lifecycle.stop(StopCause::Requested);
     }
 }
 

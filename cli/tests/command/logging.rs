@@ -41,7 +41,7 @@ async fn log_of_one_list(name: &str, flags: &[&str]) -> (Bytes, String) {
     // weir does not know the further parameter.
     assert_eq!(response.headers()["weir-answered-by"], "passed; options");
     let body = timeout(LIMIT, response.into_body().collect()).await.unwrap().unwrap().to_bytes();
-    lifecycle.stop(StopCause::Asked);
+    lifecycle.stop(StopCause::Requested);
 
     running.signal(Signal::TERM);
     running.wait();

@@ -129,14 +129,14 @@ async fn serves_during_drain_and_stops_last() {
     readiness.started();
     let (finish, finished) = tokio::sync::oneshot::channel::<()>();
     lifecycle.spawn("drain", async { finished.await.unwrap() });
-    lifecycle.stop(StopCause::Asked);
+    lifecycle.stop(StopCause::Requested);
     let mut ready = readiness.changed();
     timeout(TIMEOUT, ready.wait_for(|ready| !ready)).await.unwrap().unwrap();
     assert_eq!(get(address, "/readyz").await, (503, "not draining\n".into()));
     assert_eq!(get(address, "/livez").await, (200, "ok".into()));
     finish.send(()).unwrap();
     let stopped = lifecycle.stopped(TIMEOUT).await;
-    assert!(stopped.left.is_empty() && stopped.cause == StopCause::Asked, "{stopped:?}");
+    assert!(stopped.left.is_empty() && stopped.cause == StopCause::Requested, "{stopped:?}");
     assert_eq!(get(address, "/livez").await, (200, "ok".into()), "live after all other tasks exit");
     admin.shutdown().await;
     assert!(TcpStream::connect(address).await.is_err(), "the listener is closed");

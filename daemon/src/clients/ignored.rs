@@ -17,7 +17,7 @@ impl ClientTls {
     /// proves nothing, and [`ClientTls::presented`] never returns it.
     pub fn config_asking_for_certificate(&self) -> Arc<ServerConfig> {
         match &self.0.client_auth {
-            ClientAuth::Disabled { asking, .. } => asking.clone(),
+            ClientAuth::Disabled { requesting_certificate, .. } => requesting_certificate.clone(),
             ClientAuth::Enabled(_) => self.config(),
         }
     }

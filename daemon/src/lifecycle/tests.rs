@@ -61,9 +61,9 @@ async fn critical_task_exit_during_shutdown_is_not_a_failure() {
     let lifecycle = Lifecycle::new();
     let token = lifecycle.token().clone();
     lifecycle.spawn_critical("accept", async move { token.cancelled().await });
-    lifecycle.stop(StopCause::Asked);
+    lifecycle.stop(StopCause::Requested);
     lifecycle.stop(StopCause::Signal(Signal::Terminate));
-    assert_eq!(lifecycle.stopped(GRACE).await.cause, StopCause::Asked, "the first cause wins");
+    assert_eq!(lifecycle.stopped(GRACE).await.cause, StopCause::Requested, "the first cause wins");
 }
 
 #[tokio::test(start_paused = true)]
@@ -75,7 +75,7 @@ async fn shutdown_returns_as_soon_as_all_tasks_exit() {
         tokio::time::sleep(Duration::from_secs(7)).await;
     });
     let start = Instant::now();
-    lifecycle.stop(StopCause::Asked);
+    lifecycle.stop(StopCause::Requested);
     assert!(lifecycle.stopped(GRACE).await.left.is_empty());
     assert_eq!(start.elapsed().as_secs(), 7);
 }
@@ -93,7 +93,7 @@ async fn shutdown_waits_for_tasks_spawned_during_it() {
             seen.store(true, Ordering::Relaxed);
         });
     });
-    lifecycle.stop(StopCause::Asked);
+    lifecycle.stop(StopCause::Requested);
     assert!(lifecycle.stopped(GRACE).await.left.is_empty());
     assert!(late.load(Ordering::Relaxed));
 }
@@ -108,7 +108,7 @@ async fn tasks_exceeding_the_grace_period_are_reported_and_aborted() {
     });
     lifecycle.spawn(format!("feed {}", "pods"), std::future::pending());
     let start = Instant::now();
-    lifecycle.stop(StopCause::Asked);
+    lifecycle.stop(StopCause::Requested);
     let stopped = lifecycle.stopped(GRACE).await;
     assert_eq!(start.elapsed().as_secs(), GRACE.as_secs());
     assert_eq!(stopped.left, ["stuck", "feed pods"]);

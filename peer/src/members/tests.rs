@@ -180,7 +180,7 @@ async fn polling_stops_at_shutdown() {
     let lifecycle = Lifecycle::new();
     let (_members, mut lookups) = scripted(&lifecycle);
     let _lookup = lookups.recv().await.unwrap();
-    lifecycle.stop(StopCause::Asked);
+    lifecycle.stop(StopCause::Requested);
     let start = Instant::now();
     assert!(lifecycle.stopped(NEVER).await.left.is_empty());
     assert_eq!(start.elapsed(), Duration::ZERO);

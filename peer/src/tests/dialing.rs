@@ -94,7 +94,7 @@ async fn lost_connection_fails_all_calls_without_reconnecting() {
     assert!(!lost.is_cancelled());
 
     // With no grace period, the connections are aborted.
-    node.lifecycle().stop(StopCause::Asked);
+    node.lifecycle().stop(StopCause::Requested);
     let stopped = node.lifecycle().stopped(Duration::ZERO).await;
     assert!(stopped.left.contains(&"peer connection".into()), "{stopped:?}");
     assert!(with_timeout(list.message()).await.is_err(), "the in-flight call fails");
@@ -127,7 +127,7 @@ async fn shutdown_lets_open_streams_finish() {
     let channel = with_timeout(dialer.connect(&node.address())).await.unwrap();
     let mut feed = FeedClient::new(channel.clone());
     let mut stream = with_timeout(feed.subscribe(Subscribe::default())).await.unwrap().into_inner();
-    node.lifecycle().stop(StopCause::Asked);
+    node.lifecycle().stop(StopCause::Requested);
     let (stopped, ended) =
         with_timeout(async { tokio::join!(node.lifecycle().stopped(TIMEOUT), stream.message()) }).await;
     assert!(ended.unwrap().is_none(), "the stream ends cleanly");

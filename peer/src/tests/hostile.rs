@@ -83,7 +83,7 @@ async fn silent_connection_does_not_block_shutdown() {
     for node in [Node::start(None), node_with_tls(&ca)] {
         let _silent = TcpStream::connect(node.address).await.unwrap();
         wait_until("the connection is accepted", || node.lifecycle().len() == 2).await;
-        node.lifecycle().stop(weir_daemon::StopCause::Asked);
+        node.lifecycle().stop(weir_daemon::StopCause::Requested);
         assert_eq!(node.lifecycle().stopped(HANDSHAKE_TIMEOUT / 2).await.left, [] as [&str; 0]);
     }
 }

@@ -152,7 +152,7 @@ async fn files_are_polled_until_shutdown() {
         }
     };
     with_timeout(reloaded).await;
-    lifecycle.stop(weir_daemon::StopCause::Asked);
+    lifecycle.stop(weir_daemon::StopCause::Requested);
     assert_eq!(lifecycle.stopped(TIMEOUT).await.left, [] as [&str; 0]);
 }
 

@@ -26,7 +26,7 @@ impl MemoryHolder for Mirrors {
         hubs + replicas + self.segment_cache().bytes()
     }
 
-    fn drop_answers(&self) -> usize {
+    fn drop_cached_responses(&self) -> usize {
         // With local shards the hubs do not count, but they would keep the objects of trimmed windows alive.
         let hubs: usize = self.ready().iter().map(|mirror| mirror.fanout().shed()).sum();
         if hubs > 0 && matches!(self.backing, Backing::Nodes(_)) {

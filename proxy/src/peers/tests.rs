@@ -57,7 +57,7 @@ async fn a_session_outlives_its_nodes_membership() {
     until("the first is back", || peers.unavailable_shards().is_empty()).await;
     let indices: Vec<_> = peers.all().iter().map(|peer| peer.index()).collect();
     assert!(indices.contains(&1) && indices.contains(&2), "a number is not used again: {indices:?}");
-    lifecycle.stop(StopCause::Asked);
+    lifecycle.stop(StopCause::Requested);
 }
 
 #[tokio::test]
@@ -77,7 +77,7 @@ async fn a_node_that_returns_before_it_is_removed_is_dialed_again() {
     until("it is back", || peers.sessions_up() == 1).await;
     assert!(peers.all()[0].session_age().unwrap() <= lost_at.elapsed(), "the age is the new session's");
     assert!(peers.unavailable_shards().is_empty());
-    lifecycle.stop(StopCause::Asked);
+    lifecycle.stop(StopCause::Requested);
 }
 
 #[tokio::test]
@@ -94,7 +94,7 @@ async fn ds01_a_node_that_reconnects_with_other_slots_no_longer_serves_the_old_o
         until("no session", || peers.sessions_up() == 0).await;
         assert_eq!(peers.unavailable_shards(), [0, 1]);
     }
-    lifecycle.stop(StopCause::Asked);
+    lifecycle.stop(StopCause::Requested);
 }
 
 /// The text of a log. Clones share it.
@@ -137,7 +137,7 @@ async fn ds09_a_node_without_a_common_protocol_is_logged_once_disconnected_and_r
     let log = String::from_utf8(log.0.lock().clone()).unwrap();
     assert_eq!(log.lines().count(), 1, "{log}");
     assert!(log.contains("protocols 2 to 3") && log.contains("run the same release"), "{log}");
-    lifecycle.stop(StopCause::Asked);
+    lifecycle.stop(StopCause::Requested);
 }
 
 #[tokio::test]
@@ -167,7 +167,7 @@ async fn ds09_unknown_fields_from_a_newer_node_are_ignored() {
     assert!(sent > 3, "golden messages of the previous release");
     until("all messages are received", || peers.all()[0].messages_received() == sent).await;
     assert_eq!((peers.sessions_up(), peers.sessions_lost()), (1, 0));
-    lifecycle.stop(StopCause::Asked);
+    lifecycle.stop(StopCause::Requested);
 }
 
 /// Sends one heartbeat on each session and waits until all are received.
@@ -211,5 +211,5 @@ async fn a_silent_node_is_disconnected_only_while_others_send_heartbeats() {
     let _again = nodes[2].welcome(SlotSet::ALL).await;
     until("it is back", || peers.sessions_up() == 3).await;
     assert_eq!(peers.sessions_lost(), 1, "the others are as before");
-    lifecycle.stop(StopCause::Asked);
+    lifecycle.stop(StopCause::Requested);
 }

@@ -93,12 +93,12 @@ impl ProbeClient {
     /// no connection, loses it, or has too many callers. With `catch_up`, the feed also advances to that
     /// revision.
     pub async fn newest(&self, catch_up: bool) -> Option<ResourceVersion> {
-        self.request(|reply| ProbeRequest::Newest { reply, catch_up, is_patient: true }).await
+        self.request(|reply| ProbeRequest::Newest { reply, catch_up, can_wait: true }).await
     }
 
     /// Like [`ProbeClient::newest`], but does not wait for further callers.
     pub(crate) async fn newest_promptly(&self) -> Option<ResourceVersion> {
-        self.request(|reply| ProbeRequest::Newest { reply, catch_up: false, is_patient: false }).await
+        self.request(|reply| ProbeRequest::Newest { reply, catch_up: false, can_wait: false }).await
     }
 
     /// Returns the content of a scope at upstream's newest revision, from a probe sent after this call

@@ -17,7 +17,7 @@ pub struct FeedMetrics {
     restores: Family<Label, Counter>,
     ticks: Family<Label, Counter>,
     failed_ticks: Family<Label, Counter>,
-    refused_questions: Family<Label, Counter>,
+    rejected_probes: Family<Label, Counter>,
     silent_watches: Family<Label, Counter>,
     order_violations: Family<Label, Counter>,
 }
@@ -41,7 +41,7 @@ pub struct FeedCounters {
     /// Ticks that were rejected, timed out or were not written.
     pub failed_ticks: Counter,
     /// Freshness probes that upstream rejected.
-    pub refused_questions: Counter,
+    pub rejected_probes: Counter,
     /// Watches that had stopped without ending.
     pub silent_watches: Counter,
     /// Events that upstream sent out of order.
@@ -59,7 +59,7 @@ impl FeedMetrics {
             restores,
             ticks,
             failed_ticks,
-            refused_questions,
+            rejected_probes,
             silent_watches,
             order_violations,
         } = self;
@@ -78,7 +78,7 @@ impl FeedMetrics {
         add("feed_ticks", "Ticks sent to prove a quiet mirror fresh", ticks);
         add("feed_failed_ticks", "Ticks that were rejected, timed out or changed nothing", failed_ticks);
         let help = "Freshness probes that the apiserver rejected";
-        add("feed_refused_questions", help, refused_questions);
+        add("feed_refused_questions", help, rejected_probes);
         add(
             "feed_silent_watches",
             "Watches that had stopped without ending, and were opened again",
@@ -103,7 +103,7 @@ impl FeedMetrics {
             restores: of(&self.restores),
             ticks: of(&self.ticks),
             failed_ticks: of(&self.failed_ticks),
-            refused_questions: of(&self.refused_questions),
+            rejected_probes: of(&self.rejected_probes),
             silent_watches: of(&self.silent_watches),
             order_violations: of(&self.order_violations),
         }

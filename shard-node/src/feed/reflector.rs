@@ -279,7 +279,7 @@ impl Reflector {
             by_subscribers: self.feed.with_ring(Ring::highest_subscriber_position),
         };
         let verdict = self.evidence.verify(&connection, &self.spec, known);
-        match with_timeout(self.timeouts.answer, verdict).await?? {
+        match with_timeout(self.timeouts.response, verdict).await?? {
             HistoryVerdict::SameHistory => {}
             HistoryVerdict::Restored => {
                 let history = self.feed.history().next();
@@ -290,7 +290,7 @@ impl Reflector {
             connection: connection.clone(),
             spec: self.spec.clone(),
             feed: self.feed.clone(),
-            timeout: self.timeouts.answer,
+            timeout: self.timeouts.response,
             definition: None,
         });
         let aggregated = api_service::until_aggregated(connection.clone(), self.spec.clone());
@@ -327,13 +327,13 @@ impl Reflector {
                 FeedStep::Watch { instance: other, .. } if other != instance => return Ok(()),
                 FeedStep::Watch { after, .. } => {
                     let checked =
-                        with_timeout(self.timeouts.answer, check_spec(connection, &self.spec)).await?;
+                        with_timeout(self.timeouts.response, check_spec(connection, &self.spec)).await?;
                     if matches!(checked, Err(ReadError::ResourceChanged)) {
                         self.report_redefinition();
                     }
                     checked?;
                     let learned = facts::learn(&self.feed, connection, &self.spec);
-                    with_timeout(self.timeouts.answer, learned).await??;
+                    with_timeout(self.timeouts.response, learned).await??;
                     if !self.prepare_release(connection, instance, after).await? {
                         continue;
                     }

@@ -126,7 +126,7 @@ impl SideRequests {
     /// Handles a probe's result: rechecks a revision below the frontier, and starts a requested catch-up.
     pub(super) fn on_probe_response(&mut self, response: &ProbeResponse) {
         if response.is_refusal() {
-            self.context.feed.counters().refused_questions.inc();
+            self.context.feed.counters().rejected_probes.inc();
         }
         let ProbeResponse { revision: Some(revision), frontier, catches_up, .. } = *response else { return };
         if revision < frontier {

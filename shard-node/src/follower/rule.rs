@@ -45,7 +45,7 @@ pub(super) struct FeedView<'a> {
     /// The time since the feed's last message.
     pub(super) silence: Duration,
     /// Whether a lag is not the feed's fault, as during a list or while this process is overloaded.
-    pub(super) is_lag_excused: bool,
+    pub(super) ignores_lag: bool,
     /// Whether the node has just decided for this feed, and leaves only if it is lost.
     pub(super) is_staying: bool,
     pub(super) slots: SlotSet,
@@ -105,7 +105,7 @@ impl FeedRule {
             return Verdict::Stay;
         }
         self.hanging_checks = if view.is_hanging { self.hanging_checks + 1 } else { 0 };
-        if view.is_hanging && is_long(self.hanging_checks) && !view.is_lag_excused {
+        if view.is_hanging && is_long(self.hanging_checks) && !view.ignores_lag {
             return Verdict::Leave(FeedFault::Slow);
         }
 
@@ -118,9 +118,9 @@ impl FeedRule {
             return Verdict::Leave(FeedFault::Silent);
         }
 
-        let checks = self.lag.step(own, if view.is_lag_excused { own } else { furthest });
+        let checks = self.lag.step(own, if view.ignores_lag { own } else { furthest });
         if let Some(fault) =
-            self.lag.target().filter(|_| is_long(checks)).and_then(|target| view.blame(target))
+            self.lag.target().filter(|_| is_long(checks)).and_then(|target| view.fault_behind(target))
         {
             return Verdict::Leave(fault);
         }
@@ -133,7 +133,7 @@ impl FeedRule {
 
 impl FeedView<'_> {
     /// The feed's fault in this store's failure to reach `target`. `None` if it serves the others well.
-    fn blame(&self, target: Position) -> Option<FeedFault> {
+    fn fault_behind(&self, target: Position) -> Option<FeedFault> {
         let followers = self.others.iter().filter(|store| store.node != *self.feed && !store.is_hanging);
         let (ahead, behind): (Vec<_>, Vec<_>) = followers.partition(|store| store.position >= target);
         let is_alone = behind.is_empty() && !ahead.is_empty();
@@ -166,7 +166,7 @@ mod tests {
                 feed: &others[0].node,
                 is_hanging: false,
                 silence: Duration::ZERO,
-                is_lag_excused: false,
+                ignores_lag: false,
                 is_staying: false,
                 slots: own.slots,
                 position: own.position,
@@ -183,7 +183,7 @@ mod tests {
     fn a_feed_is_left_when_its_link_holds_back_a_whole_shard() {
         for rates in [[20, 1, 1, 1, 1, 1, 1, 1], [20, 1, 20, 20, 20, 1, 20, 20]] {
             assert_eq!(first_fault(rates, |_| {}), Some((FeedFault::Slow, 9)));
-            assert_eq!(first_fault(rates, |view| view.is_lag_excused = true), None);
+            assert_eq!(first_fault(rates, |view| view.ignores_lag = true), None);
         }
     }
 

@@ -20,7 +20,7 @@ impl MemoryHolder for Host {
         0
     }
 
-    fn drop_answers(&self) -> usize {
+    fn drop_cached_responses(&self) -> usize {
         let listing = self.feeds.all().into_iter().filter(|feed| feed.handle.list_bytes() > 0);
         listing.map(|feed| feed.handle.drop_read_chunks()).sum()
     }

@@ -38,7 +38,7 @@ pub(super) struct Ranking {
 
 impl Ranking {
     /// The mirrors that have to go to free `wanted` bytes.
-    pub(super) fn losers(
+    pub(super) fn to_abandon(
         &mut self,
         mut mirrors: Vec<Footprint>,
         wanted: usize,
@@ -124,16 +124,16 @@ mod tests {
 
     fn abandon(ranking: &mut Ranking, mirrors: &[Footprint]) -> Vec<String> {
         let excess = mirrors.iter().map(Footprint::total).sum::<usize>() - LIMIT;
-        let losers = ranking.losers(mirrors.to_vec(), excess, LIMIT);
-        losers.iter().for_each(|mirror| ranking.record_abandoned(mirror));
-        losers.iter().map(|mirror| mirror.id.resource.resource.to_string()).collect()
+        let abandoned = ranking.to_abandon(mirrors.to_vec(), excess, LIMIT);
+        abandoned.iter().for_each(|mirror| ranking.record_abandoned(mirror));
+        abandoned.iter().map(|mirror| mirror.id.resource.resource.to_string()).collect()
     }
 
     #[test]
     fn a_loading_mirror_displaces_another_only_if_it_is_expected_to_fit() {
-        for (expected, loser) in [(900, "quiet"), (1_100, "wanted")] {
+        for (expected, abandoned) in [(900, "quiet"), (1_100, "wanted")] {
             let mirrors = [loaded("quiet", 400, 1), Footprint { expected, ..loading("wanted", 601, 500) }];
-            assert_eq!(abandon(&mut Ranking::default(), &mirrors), [loser]);
+            assert_eq!(abandon(&mut Ranking::default(), &mirrors), [abandoned]);
         }
     }
 

@@ -30,7 +30,7 @@ impl MemoryHolder for TwoMirrors {
         self.other_bytes + self.responses.load(Ordering::Relaxed)
     }
 
-    fn drop_answers(&self) -> usize {
+    fn drop_cached_responses(&self) -> usize {
         self.responses.swap(0, Ordering::Relaxed)
     }
 
@@ -216,7 +216,7 @@ impl MemoryHolder for UsedMirrors {
         0
     }
 
-    fn drop_answers(&self) -> usize {
+    fn drop_cached_responses(&self) -> usize {
         0
     }
 

@@ -180,7 +180,7 @@ impl Session {
             }
             ToNode::Reach(number, at) => {
                 if let Some(mirror) = self.mirrors.get(&number) {
-                    mirror.reach(at);
+                    mirror.flush_at(at);
                 }
             }
         }

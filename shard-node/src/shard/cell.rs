@@ -264,7 +264,7 @@ impl Outbox {
     }
 
     /// Requests an immediate wakeup once the frontier reaches `at`.
-    pub fn reach(&self, at: ResourceVersion) {
+    pub fn flush_at(&self, at: ResourceVersion) {
         let mut queue = self.queue.lock();
         if let Some(FromNode::Said(statement)) = queue.messages.back()
             && statement.to() >= at

@@ -285,9 +285,9 @@ impl TestNode {
     /// Kills the node without a graceful shutdown.
     pub(crate) async fn kill(mut self) -> SocketAddr {
         self.is_killed = true;
-        self.lifecycle.stop(StopCause::Asked);
+        self.lifecycle.stop(StopCause::Requested);
         let stopped = self.lifecycle.stopped(Duration::ZERO).await;
-        assert_eq!(stopped.cause, StopCause::Asked);
+        assert_eq!(stopped.cause, StopCause::Requested);
         until("its tasks are gone", || self.lifecycle.is_empty()).await;
         self.address
     }
@@ -296,7 +296,7 @@ impl TestNode {
 impl Drop for TestNode {
     fn drop(&mut self) {
         let is_healthy = self.is_killed || !self.lifecycle.is_stopping();
-        self.lifecycle.stop(StopCause::Asked);
+        self.lifecycle.stop(StopCause::Requested);
         assert!(is_healthy || std::thread::panicking(), "a task of the node panicked or ended");
     }
 }

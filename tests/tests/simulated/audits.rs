@@ -114,5 +114,5 @@ async fn audited_reads_pass_through_while_the_webhook_is_down_and_no_event_is_lo
             "{behavior:?}: expected one event per mirrored request"
         );
     }
-    tasks.stop(StopCause::Asked);
+    tasks.stop(StopCause::Requested);
 }

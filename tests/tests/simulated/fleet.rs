@@ -231,7 +231,7 @@ impl Fleet {
     pub(crate) async fn stop(&self, index: usize) {
         let running = self.nodes[index].running.lock().unwrap().take().expect("the node is running");
         running.check();
-        running.lifecycle.stop(StopCause::Asked);
+        running.lifecycle.stop(StopCause::Requested);
         let stopped = running.lifecycle.stopped(patience(TIMEOUT)).await;
         assert!(stopped.left.is_empty(), "tasks left after shutdown: {:?}", stopped.left);
     }
@@ -285,7 +285,7 @@ impl Drop for Fleet {
     fn drop(&mut self) {
         for node in &self.nodes {
             if let Some(running) = node.running.lock().unwrap().take() {
-                running.lifecycle.stop(StopCause::Asked);
+                running.lifecycle.stop(StopCause::Requested);
             }
         }
     }
@@ -366,7 +366,7 @@ impl RunningNode {
     /// Begins a shutdown that no task can see.
     fn crash(&self) {
         self.lifecycle.set_suspended(true);
-        self.lifecycle.stop(StopCause::Asked);
+        self.lifecycle.stop(StopCause::Requested);
     }
 
     fn check(&self) {

@@ -518,7 +518,7 @@ impl World {
     /// Stops weir as on SIGTERM, and returns the names of tasks that did not end.
     pub(crate) async fn stop(&mut self) -> Vec<String> {
         self.is_stopped = true;
-        self.lifecycle.stop(StopCause::Asked);
+        self.lifecycle.stop(StopCause::Requested);
         let stopped = self.lifecycle.stopped(patience(TIMEOUT)).await;
         stopped.left.into_iter().map(std::borrow::Cow::into_owned).collect()
     }
@@ -570,8 +570,8 @@ impl World {
 impl Drop for World {
     fn drop(&mut self) {
         let is_stopped = self.lifecycle.is_stopping() && !self.is_stopped;
-        self.lifecycle.stop(StopCause::Asked);
-        self.tasks.stop(StopCause::Asked);
+        self.lifecycle.stop(StopCause::Requested);
+        self.tasks.stop(StopCause::Requested);
         self.client.disconnect();
         if let Some(fleet) = &self.fleet {
             fleet.check();

@@ -165,7 +165,7 @@ async fn a_dropped_connection_ends_its_tasks_and_stopping_ends_the_pools() {
         .forward(Request::get("/silent").body(crate::RequestBody::default()).unwrap(), crate::Affinity(0));
     drop(forwarded.await.unwrap());
     drop(connection);
-    lifecycle.stop(weir_daemon::StopCause::Asked);
+    lifecycle.stop(weir_daemon::StopCause::Requested);
     let stopped = lifecycle.stopped(Duration::from_secs(30)).await;
     assert!(stopped.left.is_empty(), "{:?}", stopped.left);
 }

@@ -109,6 +109,6 @@ impl Upstream {
         self.server_headers().record(&response, sent_at);
         let status = response.status();
         let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await;
-        Ok(ReviewResponse { status, body: body.map_err(ForwardError::Answer)?.to_bytes() })
+        Ok(ReviewResponse { status, body: body.map_err(ForwardError::Response)?.to_bytes() })
     }
 }

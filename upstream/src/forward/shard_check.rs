@@ -61,7 +61,7 @@ pub struct MustBeFiltered {
     pub collection: String,
 }
 
-/// The source of [`ForwardError::Answer`] for such a request if it was not sent.
+/// The source of [`ForwardError::Response`] for such a request if it was not sent.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("the apiserver behind the connection has not shown that it honours shardSelector")]
 pub struct SelectorIgnored {
@@ -102,10 +102,10 @@ impl Upstream {
                 _ => Some(response.status()),
             },
             Err(Undecided::Error(error)) => {
-                return Err(error.downcast().map_or_else(ForwardError::Answer, |error| *error));
+                return Err(error.downcast().map_or_else(ForwardError::Response, |error| *error));
             }
         };
-        Err(ForwardError::Answer(SelectorIgnored { refusal }.into()))
+        Err(ForwardError::Response(SelectorIgnored { refusal }.into()))
     }
 
     /// Before Kubernetes 1.38, a list of custom resources has no `shardInfo`. Their server shows the feature by

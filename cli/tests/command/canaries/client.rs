@@ -67,7 +67,7 @@ impl Client {
 
 impl Drop for Client {
     fn drop(&mut self) {
-        self.lifecycle.stop(StopCause::Asked);
+        self.lifecycle.stop(StopCause::Requested);
     }
 }
 

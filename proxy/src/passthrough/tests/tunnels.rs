@@ -158,7 +158,7 @@ async fn stopping_the_process_ends_tunnels() {
     client.write(EXEC_REQUEST).await;
     client.head().await;
     let _far = within(upgraded.recv()).await.unwrap().await.unwrap();
-    lifecycle.stop(StopCause::Asked);
+    lifecycle.stop(StopCause::Requested);
     let stopped = lifecycle.stopped(Duration::from_secs(10)).await;
     assert!(stopped.left.is_empty(), "{:?}", stopped.left);
     assert_eq!(client.rest().await, "");

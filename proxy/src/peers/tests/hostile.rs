@@ -153,7 +153,7 @@ async fn a_node_that_sends_garbage_is_disconnected_without_affecting_others() {
         until("the session is lost", || fixture.peers.sessions_lost() == lost).await;
         fixture.assert_healthy().await;
     }
-    fixture.lifecycle.stop(StopCause::Asked);
+    fixture.lifecycle.stop(StopCause::Requested);
 }
 
 #[tokio::test]
@@ -184,5 +184,5 @@ async fn messages_for_unknown_mirrors_and_registrations_are_ignored() {
     }
     assert!(*fixture.frontier().borrow() < rv(1_000), "messages before the attach are ignored");
     assert_eq!(fixture.peers.sessions_lost(), 0);
-    fixture.lifecycle.stop(StopCause::Asked);
+    fixture.lifecycle.stop(StopCause::Requested);
 }

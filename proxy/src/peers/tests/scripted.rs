@@ -85,7 +85,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        self.lifecycle.stop(StopCause::Asked);
+        self.lifecycle.stop(StopCause::Requested);
     }
 }
 

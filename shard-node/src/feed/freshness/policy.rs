@@ -91,7 +91,7 @@ impl Load {
 
     /// Whether the callers are patient, and follow the last probe so closely that more are likely.
     fn may_share(&self, arrivals: Arrivals) -> bool {
-        arrivals.are_patient && arrivals.first < self.responded_at + PATIENCE
+        arrivals.all_can_wait && arrivals.first < self.responded_at + PATIENCE
     }
 }
 
@@ -103,7 +103,7 @@ mod tests {
 
     /// Runs for 20 s with an upstream that responds after `latency` ms. A caller arrives every `gap` ms, or, if
     /// `is_sequential`, so long after the last response. Returns for how many ms each probe was held.
-    fn holds(gap: u64, latency: u64, are_patient: bool, is_sequential: bool) -> Vec<u64> {
+    fn holds(gap: u64, latency: u64, all_can_wait: bool, is_sequential: bool) -> Vec<u64> {
         let mut policy = ProbePolicy::default();
         let start = Instant::now();
         let mut waiting: Option<Arrivals> = None;
@@ -118,7 +118,7 @@ mod tests {
                 next_caller = if is_sequential { millis + gap } else { next_caller };
             }
             if millis == next_caller {
-                waiting.get_or_insert(Arrivals { first: now, last: now, are_patient }).last = now;
+                waiting.get_or_insert(Arrivals { first: now, last: now, all_can_wait }).last = now;
                 next_caller += if is_sequential { 0 } else { gap };
             }
             match waiting.filter(|_| response_at.is_none()) {
@@ -162,7 +162,7 @@ mod tests {
         let mut policy = ProbePolicy::default();
         let now = Instant::now();
         policy.on_response(&TOPIC, Some(Duration::from_secs(5)), now);
-        let arrivals = Arrivals { first: now, last: now, are_patient: false };
+        let arrivals = Arrivals { first: now, last: now, all_can_wait: false };
         assert_eq!(policy.due(&TOPIC, arrivals), now + Duration::from_secs(5));
         assert_eq!(policy.due(&ProbeTopic::Tick, arrivals), now);
     }

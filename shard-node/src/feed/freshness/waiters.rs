@@ -26,7 +26,7 @@ pub(crate) enum ProbeRequest {
     Newest {
         reply: oneshot::Sender<ResourceVersion>,
         catch_up: bool,
-        is_patient: bool,
+        can_wait: bool,
     },
     Scope {
         reply: oneshot::Sender<Arc<ScopeContent>>,
@@ -57,7 +57,7 @@ pub(crate) struct Arrivals {
     pub(crate) first: Instant,
     pub(crate) last: Instant,
     /// Whether all of them may wait for further callers.
-    pub(crate) are_patient: bool,
+    pub(crate) all_can_wait: bool,
 }
 
 impl ProbeRequest {
@@ -85,9 +85,9 @@ impl ProbeRequest {
     }
 
     /// Few callers want the same single object, and ticks have a rate of their own.
-    fn is_patient(&self) -> bool {
+    fn can_wait(&self) -> bool {
         match self {
-            Self::Newest { is_patient, .. } => *is_patient,
+            Self::Newest { can_wait, .. } => *can_wait,
             Self::Scope { scope, .. } => scope.name.is_none(),
             Self::Tick { .. } => false,
         }
@@ -115,14 +115,14 @@ impl Waiters {
         let topic = request.topic();
         let now = Instant::now();
         let Some(group) = self.0.iter_mut().find(|group| group.topic == topic) else {
-            let arrivals = Arrivals { first: now, last: now, are_patient: request.is_patient() };
+            let arrivals = Arrivals { first: now, last: now, all_can_wait: request.can_wait() };
             return self.0.push(TopicWaiters { topic, arrivals, requests: vec![request] });
         };
         // If the earlier callers have gone, this one shares the probe with nobody.
         if group.requests.iter().any(|earlier| !earlier.is_cancelled()) {
             group.arrivals.last = now;
         }
-        group.arrivals.are_patient &= request.is_patient();
+        group.arrivals.all_can_wait &= request.can_wait();
         group.requests.push(request);
     }
 
@@ -153,7 +153,7 @@ mod tests {
 
     fn newest() -> (ProbeRequest, oneshot::Receiver<ResourceVersion>) {
         let (reply, response) = oneshot::channel();
-        (ProbeRequest::Newest { reply, catch_up: false, is_patient: true }, response)
+        (ProbeRequest::Newest { reply, catch_up: false, can_wait: true }, response)
     }
 
     fn scope(name: &str) -> (ProbeRequest, oneshot::Receiver<Arc<ScopeContent>>) {

@@ -1,7 +1,5 @@
 //! Schedules a feed's comparisons with upstream: after a break in contact, and when a proxy requests one.
 
-use std::time::Duration;
-
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 use weir_core::ResourceVersion;

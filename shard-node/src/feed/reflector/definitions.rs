@@ -46,7 +46,7 @@ impl Reflector {
         }
         let connection = side_requests.context.connection.clone();
         let current =
-            with_timeout(self.timeouts.answer, discovery::definition(&connection, &self.spec)).await??;
+            with_timeout(self.timeouts.response, discovery::definition(&connection, &self.spec)).await??;
         let definition = current.ok_or(ReadError::NotServed)?;
         if self.known_definition().as_ref() == Some(&definition) {
             return Ok(false);
@@ -54,7 +54,7 @@ impl Reflector {
         let has_changed = self.definition.is_some();
         if has_changed {
             self.drop_old_schema(side_requests);
-            with_timeout(self.timeouts.answer, check_spec(&connection, &self.spec)).await??;
+            with_timeout(self.timeouts.response, check_spec(&connection, &self.spec)).await??;
             self.learn_release(&connection).await?;
         }
         self.definition =
@@ -79,14 +79,14 @@ impl Reflector {
         if self.may_lag(SUSPECTED_LAG) && self.definition.as_ref().is_some_and(|known| known.is_change) {
             self.drop_old_schema(side_requests);
         } else if self.may_lag(Duration::MAX) {
-            self.feed.update_ring(Ring::doubt_release);
+            self.feed.update_ring(Ring::mark_release_unverified);
         }
     }
 
     /// A watch has failed, so its instance cannot show that it lagged. The content is compared before the next one.
     pub(super) fn on_lost_watch(&self) {
         if self.may_lag(SUSPECTED_LAG) {
-            self.feed.update_ring(Ring::doubt_release);
+            self.feed.update_ring(Ring::mark_release_unverified);
         }
     }
 

@@ -54,7 +54,7 @@ impl Reflector {
         // Upstream's clock may be a little faster.
         let regular_end = Instant::now() + Duration::from_secs(seconds.saturating_sub(1).into());
         let opening = FeedWatch::open(connection, &spec, after, seconds);
-        let main = match with_timeout(self.timeouts.answer, opening).await? {
+        let main = match with_timeout(self.timeouts.response, opening).await? {
             Ok(watch) => watch,
             Err(error) => return self.on_watch_error(instance, after, error),
         };

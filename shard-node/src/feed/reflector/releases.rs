@@ -84,7 +84,7 @@ impl Reflector {
             // The digest does not cover the column definitions, and only a list renews them.
             ReleasePrerequisite::Imprint if self.spec.id.representation.has_columns() => None,
             ReleasePrerequisite::Imprint => {
-                compute_digest(connection, &self.spec, release, position, self.timeouts.answer).await?
+                compute_digest(connection, &self.spec, release, position, self.timeouts.response).await?
             }
             ReleasePrerequisite::List => None,
         };
@@ -98,7 +98,7 @@ impl Reflector {
 
     pub(super) async fn learn_release(&mut self, connection: &Connection) -> Result<(), ReadError> {
         let release =
-            with_timeout(self.timeouts.answer, discovery::release(connection, &self.spec)).await??;
+            with_timeout(self.timeouts.response, discovery::release(connection, &self.spec)).await??;
         self.release = release.or(self.release);
         Ok(())
     }
@@ -113,7 +113,7 @@ impl Reflector {
     ) -> Result<(), ReadError> {
         info!(resource = %self.spec.id, %position, "relisting for another apiserver release");
         let advanced = async {
-            while with_timeout(self.timeouts.answer, newest_revision(connection, &self.spec)).await??
+            while with_timeout(self.timeouts.response, newest_revision(connection, &self.spec)).await??
                 <= position
             {
                 tokio::time::sleep(REVISION_POLL_INTERVAL).await;

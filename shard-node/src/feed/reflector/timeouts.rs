@@ -19,7 +19,7 @@ pub struct ReflectorTimeouts {
     /// The maximum `timeoutSeconds` of a main watch.
     pub watch_at_most: Duration,
     /// The timeout for a response or for one page of a list.
-    pub answer: Duration,
+    pub response: Duration,
     /// The interval at which a feed checks whether it is idle. It scales the whole schedule of an idle feed.
     pub idle_check: Duration,
 }
@@ -38,7 +38,7 @@ impl Default for ReflectorTimeouts {
         Self {
             watch_at_least: Duration::from_secs(300),
             watch_at_most: Duration::from_secs(600),
-            answer: Duration::from_secs(60),
+            response: Duration::from_secs(60),
             idle_check: PauseSchedule::PAUSE / PAUSE_CHECKS,
         }
     }

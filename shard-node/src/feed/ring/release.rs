@@ -14,7 +14,7 @@ use super::lists::ListCursor;
 use super::subscriber::{Stage, Subscriber};
 
 /// The release of content that needs a digest although no release is known to have changed.
-const IN_DOUBT: &str = "in doubt";
+const UNVERIFIED: &str = "in doubt";
 
 /// The release that serializes the current events.
 #[derive(Debug, Default)]
@@ -59,7 +59,7 @@ impl Ring {
     }
 
     /// Makes the subscribers' content count as that of an unknown release, so that it needs a digest.
-    pub(crate) fn doubt_release(&mut self) {
+    pub(crate) fn mark_release_unverified(&mut self) {
         if self.serializer.release.is_none() {
             return;
         }
@@ -68,7 +68,7 @@ impl Ring {
         self.reassign_where(|_, subscriber| matches!(subscriber.stage, Stage::List(_)), Self::assign_stage);
         for subscriber in self.subscribers.values_mut() {
             if subscriber.reached.is_some() && subscriber.writer != ContentRelease::Others {
-                subscriber.writer = ContentRelease::Release(Release::named(IN_DOUBT));
+                subscriber.writer = ContentRelease::Release(Release::named(UNVERIFIED));
             }
         }
     }
@@ -80,9 +80,9 @@ impl Ring {
 
     /// Whether the ring or a subscriber is known to hold objects that another release has serialized.
     pub(crate) fn has_other_release(&self, release: Release) -> bool {
-        let in_doubt = Release::named(IN_DOUBT);
+        let unverified = Release::named(UNVERIFIED);
         let writers = self.current_subscribers().filter_map(|subscriber| match subscriber.writer {
-            ContentRelease::Release(writer) if writer != in_doubt => Some(writer),
+            ContentRelease::Release(writer) if writer != unverified => Some(writer),
             ContentRelease::Release(_) | ContentRelease::Others | ContentRelease::Unknown => None,
         });
         writers.chain(self.serializer.release).any(|writer| writer != release)

@@ -136,7 +136,7 @@ impl ActiveFeed {
             feed: &self.current.address,
             is_hanging: follower.nodes.is_hanging(&self.current.address),
             silence: self.last_message_at.elapsed(),
-            is_lag_excused: !self.is_streaming || due.elapsed() > MAX_CHECK_DELAY,
+            ignores_lag: !self.is_streaming || due.elapsed() > MAX_CHECK_DELAY,
             is_staying: due < follower.stays_until,
             slots: follower.cell.slots(),
             position: (store.history, store.window.map(|window| window.frontier).unwrap_or_default()),

@@ -89,8 +89,8 @@ impl AttachedMirror {
     }
 
     /// Requests an immediate flush once the frontier reaches `at`.
-    pub(super) fn reach(&self, at: ResourceVersion) {
-        self.outbox.reach(at);
+    pub(super) fn flush_at(&self, at: ResourceVersion) {
+        self.outbox.flush_at(at);
     }
 
     pub(super) fn open(&self, open: Open) -> Result<(), OpenError> {

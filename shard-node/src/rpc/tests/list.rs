@@ -228,7 +228,7 @@ async fn ds05_a_list_that_is_interrupted_by_a_restore_never_looks_complete() {
 
 #[tokio::test(start_paused = true)]
 async fn ds05_a_list_that_is_interrupted_by_shutdown_never_looks_complete() {
-    let outcome = interrupted(|node, _| node.lifecycle.stop(StopCause::Asked));
+    let outcome = interrupted(|node, _| node.lifecycle.stop(StopCause::Requested));
     assert_eq!(outcome.await, Incomplete::Status(Code::Unavailable));
 }
 

@@ -111,7 +111,7 @@ async fn events_come_over_a_connection_and_its_end_ends_the_session() {
     assert_eq!((registrations(&mirror), node.metrics.sessions.get()), (1, 1));
     drop((peer, client));
     until("the session is gone", || registrations(&mirror) == 0 && node.metrics.sessions.get() == 0).await;
-    node.lifecycle.stop(StopCause::Asked);
+    node.lifecycle.stop(StopCause::Requested);
     assert!(node.lifecycle.stopped(Duration::from_secs(10)).await.left.is_empty());
 }
 
@@ -120,7 +120,7 @@ async fn a_proxy_is_notified_of_shutdown_immediately() {
     let (node, mirror) = TestNode::with_pods(Vec::new());
     let mut client = dial(&serve(&node)).await;
     let mut peer = open_session(&mut client, &mirror, 1_000).await;
-    node.lifecycle.stop(StopCause::Asked);
+    node.lifecycle.stop(StopCause::Requested);
     let status =
         tokio::time::timeout(Duration::from_secs(10), peer.end()).await.expect("the session ends promptly");
     assert_eq!((status.code(), status.message()), (Code::Unavailable, "the shard node is shutting down"));

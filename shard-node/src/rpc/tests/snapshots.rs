@@ -98,7 +98,7 @@ async fn ds05_a_stalled_list_is_not_read_ahead_and_ends_with_an_error_at_shutdow
     let stalled = request(&client, 10, usize::MAX).await.unwrap();
     // The node has had the time to send a whole list.
     assert_eq!(count(request(&client, 10, usize::MAX).await.unwrap()).await.unwrap(), PODS);
-    node.lifecycle.stop(StopCause::Asked);
+    node.lifecycle.stop(StopCause::Requested);
     let ended = count(stalled).await;
     assert!(matches!(ended, Err(SnapshotError::Ended(Code::Unavailable))), "{ended:?}");
 }
@@ -116,7 +116,7 @@ async fn only_the_first_four_lists_get_over_a_megabyte_in_one_round_trip() {
     let _fourth = request(&client, 10, usize::MAX).await.unwrap();
     let fifth = request(&client, 10, PODS / 2).await.unwrap();
     assert_eq!(count(request(&client, 10, usize::MAX).await.unwrap()).await.unwrap(), PODS);
-    node.lifecycle.stop(StopCause::Asked);
+    node.lifecycle.stop(StopCause::Requested);
     for list in unread {
         assert_eq!(count(list).await.unwrap(), PODS / 2);
     }
@@ -129,7 +129,7 @@ async fn closing_the_client_lets_a_node_with_a_stalled_list_stop() {
     let client = SnapshotClient::new(dialer(), &serve(&node));
     let stalled = request(&client, 10, usize::MAX).await.unwrap();
     assert_eq!(count(request(&client, 10, usize::MAX).await.unwrap()).await.unwrap(), PODS);
-    node.lifecycle.stop(StopCause::Asked);
+    node.lifecycle.stop(StopCause::Requested);
     client.close();
     assert!(node.lifecycle.stopped(TIMEOUT).await.left.is_empty());
     assert!(count(stalled).await.is_err());

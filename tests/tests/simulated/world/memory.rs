@@ -28,7 +28,7 @@ impl MemoryHolder for Unfreeable {
         1
     }
 
-    fn drop_answers(&self) -> usize {
+    fn drop_cached_responses(&self) -> usize {
         0
     }
 

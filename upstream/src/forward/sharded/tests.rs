@@ -136,7 +136,7 @@ async fn watches_share_one_check_of_their_connection_and_are_not_sent_unless_it_
             let forwarded = match forwarded {
                 Ok(response) => response.status().as_str().to_owned(),
                 Err(ForwardError::Timeout) => "timeout".to_owned(),
-                Err(ForwardError::Answer(cause)) => {
+                Err(ForwardError::Response(cause)) => {
                     match cause.downcast::<SelectorIgnored>().unwrap().refusal {
                         Some(status) => format!("withheld after {}", status.as_str()),
                         None => "withheld".to_owned(),

@@ -295,7 +295,7 @@ impl FeedFixture {
 impl Drop for FeedFixture {
     fn drop(&mut self) {
         let is_healthy = !self.lifecycle.is_stopping();
-        self.lifecycle.stop(StopCause::Asked);
+        self.lifecycle.stop(StopCause::Requested);
         assert!(is_healthy || std::thread::panicking(), "a task of the feed panicked");
     }
 }

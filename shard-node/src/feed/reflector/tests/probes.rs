@@ -35,7 +35,7 @@ async fn a_rejected_probe_affects_only_its_callers() {
         let retry_after = u64::from(code == 429);
         assert!(rejected_at.elapsed().as_secs() <= retry_after, "{code}: over the same connection");
         assert_eq!(
-            (fixture.counters().watches.get(), fixture.counters().refused_questions.get()),
+            (fixture.counters().watches.get(), fixture.counters().rejected_probes.get()),
             (1, 1),
             "{code}"
         );

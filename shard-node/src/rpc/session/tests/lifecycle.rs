@@ -197,7 +197,7 @@ async fn shutdown_ends_the_session_with_unavailable() {
     let (mut peer, mirror) = node.session_with("pods").await;
     peer.open(mirror, 1, 9).await;
     assert_eq!(peer.next_summary().await, "live 1 at 10");
-    node.lifecycle.stop(StopCause::Asked);
+    node.lifecycle.stop(StopCause::Requested);
     let status = peer.end().await;
     assert_eq!((status.code(), status.message()), (Code::Unavailable, "the shard node is shutting down"));
     wait_for_unregistration(&pods, 1).await;
