@@ -21,7 +21,6 @@ use serde::Serialize;
 use tokio::time::MissedTickBehavior;
 use weir_daemon::admin::AdminRoute;
 use weir_daemon::{Lifecycle, Readiness, Retried};
-use weir_proxy::PassedTotal;
 use weir_proxy::auth::Authorizer;
 use weir_proxy::observe::{Observer, RequestSink};
 use weir_upstream::{Purpose, Upstream};
@@ -196,7 +195,7 @@ impl Monitor {
             let failed = observer.failed().into_iter();
             report.failed_requests = Some(failed.map(|(code, requests)| (code.into(), requests)).collect());
             report.resources = requests::by_resource(&counters);
-            report.passed = requests::by_reason(&PassedTotal::all(observer));
+            report.passed = requests::by_reason(&observer.passed_totals());
             let local = authorizer.local_verdict();
             report.local_authorization = Some(LocalAuthorization {
                 enabled: local.is_on(),

@@ -38,7 +38,7 @@ use crate::mirror::Mirror;
 use crate::mirror::epoch::Epoch;
 use crate::mirror::feed::Probe;
 use crate::mirror::proofs::{Proof, ProofOutcome};
-use crate::passthrough::PassReason;
+use crate::pass::Pass;
 
 /// The type of the `ahead` field of list and watch requests.
 pub mod prefetch {
@@ -48,7 +48,7 @@ pub mod prefetch {
 }
 
 /// The outcome when a shard has no content in the read's history.
-const LOADING: NotFresh = NotFresh::Pass(PassReason::Loading);
+const LOADING: NotFresh = NotFresh::Pass(Pass::Loading);
 /// The timeout for reaching a revision, equal to kube-apiserver's.
 const REVISION_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -69,7 +69,7 @@ pub enum ProofFallback {
 #[derive(Debug)]
 pub enum NotFresh {
     /// Pass the request through.
-    Pass(PassReason),
+    Pass(Pass),
     /// Respond with this error.
     Refuse(Box<Status>),
 }
@@ -158,7 +158,7 @@ async fn prove_consistent(
         () = proof_timeout(mirror, scope, fallback) => None,
     };
     proved.ok_or_else(|| match fallback {
-        ProofFallback::Upstream | ProofFallback::UpstreamIfSmall => NotFresh::Pass(PassReason::Freshness),
+        ProofFallback::Upstream | ProofFallback::UpstreamIfSmall => NotFresh::Pass(Pass::Freshness),
         ProofFallback::Nobody => NotFresh::Refuse(Box::new(unproved())),
     })
 }
@@ -199,7 +199,7 @@ async fn prove_revision(
     let current = epoch.shards.window().ok_or(LOADING)?.frontier;
     if epoch.highest_proved() >= wanted {
         // Upstream has reached the revision, so it can serve the request.
-        return Err(NotFresh::Pass(PassReason::Freshness));
+        return Err(NotFresh::Pass(Pass::Freshness));
     }
     Err(NotFresh::Refuse(Box::new(Status::too_large_resource_version(wanted, current))))
 }

@@ -41,7 +41,7 @@ use weir_upstream::{SelectorIgnored, Upstream};
 use self::options::ProxyOptions;
 use self::outcome::{Delegation, Outcome};
 use self::read::MirrorRead;
-use self::route::{Route, require_known_options};
+use self::route::Route;
 use self::verdict::{Access, Admission, Verdict};
 use crate::audit::Audit;
 use crate::audit::context::{AUDIT_ID, AuditContext, audit_id};
@@ -51,9 +51,9 @@ use crate::flow_control::cpu::accounting::{Attribution, ResponseSource};
 use crate::flow_control::fallback::ListSize;
 use crate::flow_control::{ClientLimiter, DirectReads, FlowControl, Rejection, RequestGuard, User};
 use crate::mirror::registry::Mirrors;
-use crate::observe::passed::{Pass, PassCause};
 use crate::observe::{Observation, Observer};
-use crate::passthrough::{PassReason, Passthrough, asks_for_upgrade, boxed_body, empty_body};
+use crate::pass::{Pass, PassReason};
+use crate::passthrough::{Passthrough, asks_for_upgrade, boxed_body, empty_body};
 use crate::request::{ReadKind, ReadRequest, WebSocketWatch};
 use crate::response::body::ProxyBody;
 use crate::shard_prefix::{ResourceNames, ShardPrefix};
@@ -221,23 +221,12 @@ impl Proxy {
             Outcome::Delegate(delegation) => {
                 (Box::pin(self.delegate(parts, body(), delegation)).await, Some(ResponseSource::Upstream))
             }
-            Outcome::RelayDenial(cause, otherwise) => (
-                Box::pin(self.relay_denial(parts, body(), PassReason::NoPermit.because(cause), &otherwise))
-                    .await,
-                None,
-            ),
-            Outcome::RelayNotFound(cause, otherwise) => {
+            Outcome::RelayDenial(pass, error) => {
+                (Box::pin(self.relay_denial(parts, body(), pass, &error)).await, None)
+            }
+            Outcome::RelayNotFound(pass, error) => {
                 sharded::ask_for_one_object(&mut parts);
-                (
-                    Box::pin(self.relay_denial(
-                        parts,
-                        body(),
-                        PassReason::NotMirrored.because(cause),
-                        &otherwise,
-                    ))
-                    .await,
-                    None,
-                )
+                (Box::pin(self.relay_denial(parts, body(), pass, &error)).await, None)
             }
         }
     }
@@ -266,19 +255,16 @@ impl Proxy {
     async fn admit_and_serve(
         &self,
         parts: &Parts,
-        read: &Result<ReadRequest, PassReason>,
+        read: &Result<ReadRequest, Pass>,
     ) -> (Outcome, Option<RequestGuard>) {
-        let request = match read
-            .as_ref()
-            .map_err(|reason| Pass::from(*reason))
-            .and_then(|request| self.route_get(parts, request))
-        {
-            Ok(request) if request.kind() == ReadKind::Get && request.needs_proof() => {
-                return (self.serve_consistent_get(parts, request).await, None);
-            }
-            Ok(request) => request,
-            Err(pass) => return (self.route_unserved(parts, pass).await, None),
-        };
+        let request =
+            match read.as_ref().map_err(|pass| *pass).and_then(|request| self.route_get(parts, request)) {
+                Ok(request) if request.kind() == ReadKind::Get && request.needs_proof() => {
+                    return (self.serve_consistent_get(parts, request).await, None);
+                }
+                Ok(request) => request,
+                Err(pass) => return (self.route_unserved(parts, pass).await, None),
+            };
         let guard = match self.clients().admit(parts, request) {
             Ok(guard) => guard,
             Err(rejection) => return (Outcome::error(parts, &rejection.into()), None),
@@ -300,7 +286,7 @@ impl Proxy {
     async fn authorize_and_serve(&self, context: RequestContext<'_>) -> Result<Outcome, Status> {
         let RequestContext { parts, request, .. } = context;
         let fall_back = |access, pass, admission| Box::pin(self.fall_back(context, access, pass, admission));
-        if let Err(pass) = self.require_mirror(context).and_then(|()| require_known_options(request, parts)) {
+        if let Err(pass) = self.require_mirror(context).and_then(|()| request.require_understood(parts)) {
             return fall_back(Access::Unchecked, pass, Admission::Free).await;
         }
         let received = self.audit.covers(&request.resource).then(SystemTime::now);
@@ -319,8 +305,7 @@ impl Proxy {
             None => None,
             Some(received) => match Box::pin(self.audit_context(context, &permit, received)).await {
                 None => {
-                    return fall_back(Access::Allowed(&permit), PassReason::Audit.into(), Admission::Free)
-                        .await;
+                    return fall_back(Access::Allowed(&permit), Pass::Audit, Admission::Free).await;
                 }
                 audit => audit,
             },
@@ -341,15 +326,15 @@ impl Proxy {
         reason: NoPermit,
     ) -> Result<Outcome, Status> {
         tracing::debug!(%reason, "no permit");
-        let (cause, admission) = match reason {
+        let (pass, admission) = match reason {
             NoPermit::Crowded => return Err(Rejection::ReviewQueueFull.into()),
-            NoPermit::Undecided => (None, Admission::Limited(ListSize::guess(context.request))),
-            NoPermit::Unasked => (None, Admission::Free),
-            NoPermit::NoToken => (Some(PassCause::NoCredential), Admission::Free),
-            NoPermit::Impersonation => (Some(PassCause::Impersonation), Admission::Free),
-            NoPermit::Denied => (Some(PassCause::Denied), Admission::Free),
+            NoPermit::Undecided => (Pass::NoPermit, Admission::Limited(ListSize::guess(context.request))),
+            NoPermit::Unasked => (Pass::NoPermit, Admission::Free),
+            NoPermit::NoToken => (Pass::NoCredential, Admission::Free),
+            NoPermit::Impersonation => (Pass::Impersonation, Admission::Free),
+            NoPermit::Denied => (Pass::Denied, Admission::Free),
         };
-        self.fall_back(context, Access::Missing(reason), PassReason::NoPermit.because(cause), admission).await
+        self.fall_back(context, Access::Missing(reason), pass, admission).await
     }
 
     /// Serves an authorized read from its mirror, if that can.
@@ -358,10 +343,7 @@ impl Proxy {
             // A list that is passed through takes little memory, but a watch takes more than at a mirror.
             return match context.request.is_watch() {
                 true => Err(Rejection::MemoryLimit.into()),
-                false => Ok(Verdict::limited(
-                    PassReason::NotMirrored.because(PassCause::MemoryPressure),
-                    context.request,
-                )),
+                false => Ok(Verdict::limited(Pass::MemoryPressure, context.request)),
             };
         }
         let verdict = match self.route(context).await? {
@@ -371,7 +353,7 @@ impl Proxy {
             }
             Route::Upstream(verdict) => verdict,
         };
-        if matches!(verdict, Verdict::Pass(Pass { reason: PassReason::Encoding, .. }, _))
+        if matches!(verdict, Verdict::Pass(pass, _) if pass.reason() == PassReason::Encoding)
             && let Some(parts) = sharded::prefixed_without_tables(context.parts)
         {
             return Box::pin(self.serve(RequestContext { parts: &parts, ..context }, permit)).await;

@@ -6,7 +6,6 @@
 
 mod access_log;
 mod metrics;
-pub(crate) mod passed;
 mod record;
 #[cfg(test)]
 mod tests;
@@ -29,9 +28,8 @@ use weir_core::request_info::RequestInfo;
 
 pub use self::access_log::AccessLog;
 use self::access_log::LogDetails;
-pub use self::metrics::RequestTotal;
+pub use self::metrics::{PassedTotal, RequestTotal};
 use self::metrics::{RequestKind, RequestMetrics, Series};
-use self::passed::PassedTotal;
 pub use self::record::{RequestRecord, RequestSink, Source, Stage};
 use crate::auth::Identity;
 
@@ -167,6 +165,11 @@ impl Observer {
         self.0.metrics.totals()
     }
 
+    /// The passed requests since the start, by cause.
+    pub fn passed_totals(&self) -> Vec<PassedTotal> {
+        self.0.metrics.passed_totals()
+    }
+
     /// By resource, the successful watches from mirrors whose initial events came from the apiserver.
     pub fn listed_upstream(&self) -> BTreeMap<Arc<str>, u64> {
         self.0.metrics.listed_upstream()
@@ -196,13 +199,6 @@ impl Observer {
     }
 }
 
-impl PassedTotal {
-    /// The totals of `observer` since the start.
-    pub fn all(observer: &Observer) -> Vec<Self> {
-        observer.0.metrics.passed_totals()
-    }
-}
-
 impl fmt::Debug for Shared {
     /// Leaves out the records, which name users.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -225,7 +221,9 @@ impl PendingRequest<'_> {
             details.add_response(response);
         }
         let observation = self.open(&kind, Source::of(response), Some(response.status()));
-        observation.exchange.series.add_cause(response.extensions().get().copied());
+        if let Some(pass) = response.extensions().get() {
+            observation.exchange.series.add_pass(*pass);
+        }
         if response.status().is_success() && record::is_listed_upstream(response) {
             observation.exchange.series.add_listed_upstream();
         }

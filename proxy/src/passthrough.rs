@@ -11,7 +11,6 @@ mod body;
 mod configured;
 mod headers;
 mod locality;
-mod passed;
 mod refusal;
 mod tunnel;
 
@@ -39,9 +38,9 @@ pub use self::body::PassedBody;
 use self::configured::CorsCache;
 use self::headers::Via;
 pub(crate) use self::headers::asks_for_upgrade;
-pub use self::passed::PassReason;
 pub use self::tunnel::ConnectionPermits;
 use crate::drain::Drain;
+use crate::pass::Pass;
 
 /// The maximum number of request headers. `HeaderMap` panics beyond three times as many, and weir adds a few.
 /// Responses have fewer, because hyper limits their headers to 16 KiB.
@@ -129,14 +128,14 @@ impl Passthrough {
 
     /// Forwards a request and returns upstream's response, or an error Status. The error has Retry-After only
     /// if repeating the request is safe.
-    pub async fn forward(&self, request: Request<Incoming>, reason: PassReason) -> Response<PassedBody> {
-        self.forward_boxed(request.map(boxed_body), reason).await
+    pub async fn forward(&self, request: Request<Incoming>, pass: Pass) -> Response<PassedBody> {
+        self.forward_boxed(request.map(boxed_body), pass).await
     }
 
     pub(crate) async fn forward_boxed(
         &self,
         request: Request<RequestBody>,
-        reason: PassReason,
+        pass: Pass,
     ) -> Response<PassedBody> {
         let encoding = refusal::encoding(&request);
         let refusal = self.validate(&request);
@@ -148,7 +147,7 @@ impl Passthrough {
             None if is_upgrade => self.upgrade(request).await,
             None => self.send(request).await,
         };
-        client_response(result, encoding, reason)
+        client_response(result, encoding, pass)
     }
 
     /// Like [`Self::forward`], for a get or list. Buffers the first MiB and retries if the response fails
@@ -156,19 +155,19 @@ impl Passthrough {
     pub(crate) async fn forward_boxed_read(
         &self,
         request: Request<RequestBody>,
-        reason: PassReason,
+        pass: Pass,
     ) -> Response<PassedBody> {
         let encoding = refusal::encoding(&request);
         let refusal = self.validate(&request);
         let (parts, body) = request.into_parts();
         if !body.is_end_stream() || asks_for_upgrade(&parts) {
-            return self.forward_boxed(Request::from_parts(parts, body), reason).await;
+            return self.forward_boxed(Request::from_parts(parts, body), pass).await;
         }
         let result = match refusal {
             Some(status) => Err(status),
             None => self.send_buffered(&parts).await,
         };
-        client_response(result, encoding, reason)
+        client_response(result, encoding, pass)
     }
 
     async fn send_buffered(&self, parts: &Parts) -> Result<Response<PassedBody>, Status> {
@@ -375,17 +374,18 @@ pub(crate) fn empty_body() -> RequestBody {
     RequestBody::new(http_body_util::Empty::new().map_err(Into::into))
 }
 
-/// Builds the client's response and sets `Weir-Answered-By`. Its extensions hold the reason too.
+/// Builds the client's response and sets `Weir-Answered-By`. Its extensions hold the [`Pass`].
 fn client_response(
     result: Result<Response<PassedBody>, Status>,
     encoding: Encoding,
-    reason: PassReason,
+    pass: Pass,
 ) -> Response<PassedBody> {
     let mut response = result.unwrap_or_else(|status| refusal::response(&status, encoding));
-    debug!(reason = reason.reason(), status = response.status().as_u16(), "passed through");
+    let reason = pass.reason();
+    debug!(reason = reason.label(), status = response.status().as_u16(), "passed through");
     let answered_by = HeaderValue::from_static(reason.answered_by());
     response.headers_mut().insert(ANSWERED_BY, answered_by);
-    response.extensions_mut().insert(reason);
+    response.extensions_mut().insert(pass);
     response
 }
 

@@ -16,7 +16,8 @@ use weir_core::resource::Family;
 use weir_core::selector::FieldSelector;
 use weir_core::{GroupVersionResource, MirrorId, Status, table};
 
-use crate::passthrough::{self, PassReason};
+use crate::pass::Pass;
+use crate::passthrough;
 
 /// The longest path, and the longest value in a field selector, of a read that a mirror serves. Both become keys
 /// of tables that outlive the request. A group, a version, a resource, a namespace and a name together rarely
@@ -87,22 +88,22 @@ pub(crate) struct MirrorChoice {
 
 impl ReadRequest {
     /// Parses a request. `Err` is the reason to pass it through if no mirror could serve it.
-    pub fn parse(parts: &Parts) -> Result<Self, PassReason> {
+    pub fn parse(parts: &Parts) -> Result<Self, Pass> {
         if !passthrough::asks_for_upgrade(parts) {
             return Self::parse_read(parts);
         }
         if parts.extensions.get::<WebSocketWatch>().is_none() {
-            return Err(PassReason::Upgrade);
+            return Err(Pass::Upgrade);
         }
-        Self::parse_read(parts).ok().filter(Self::is_watch).ok_or(PassReason::Upgrade)
+        Self::parse_read(parts).ok().filter(Self::is_watch).ok_or(Pass::Upgrade)
     }
 
-    fn parse_read(parts: &Parts) -> Result<Self, PassReason> {
+    fn parse_read(parts: &Parts) -> Result<Self, Pass> {
         let query = Query::parse(parts.uri.query().unwrap_or_default());
         let info = RequestInfo::parse(parts.method.as_str(), parts.uri.path(), &query);
         let info = info.map_err(|error: RequestInfoError| {
             tracing::debug!(%error, "cannot parse the request");
-            PassReason::NotARead
+            Pass::NotARead
         })?;
         let target = match info.shape.clone() {
             Shape::Collection { namespace } => {
@@ -112,15 +113,15 @@ impl ReadRequest {
                 Target::Collection { namespace, name, path: PathForm::Watch }
             }
             Shape::Object { namespace, name } => Target::Object { namespace, name },
-            Shape::Other(_) => return Err(PassReason::NotARead),
+            Shape::Other(_) => return Err(Pass::NotARead),
         };
         if info.path.len() > MAX_NAME_BYTES || query.get("fieldSelector").is_some_and(has_overlong_value) {
-            return Err(PassReason::Options);
+            return Err(Pass::Options);
         }
         let resource = info.group_version_resource();
         // Upstream serves no such version, and a shard node would take `v1+table` for the mirror of Tables.
         if resource.version.contains('+') {
-            return Err(PassReason::NotMirrored);
+            return Err(Pass::NotMirrored);
         }
         Ok(Self { resource, info, query, target })
     }

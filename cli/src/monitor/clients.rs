@@ -260,7 +260,7 @@ fn describe_client(entry: Entry<ClientUsage>) -> Client {
 
 #[cfg(test)]
 mod tests {
-    use weir_proxy::passthrough::PassReason;
+    use weir_proxy::pass::PassReason;
 
     use super::*;
 

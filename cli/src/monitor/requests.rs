@@ -4,9 +4,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use weir_proxy::PassedTotal;
-use weir_proxy::observe::{Observer, RequestTotal, Source};
-use weir_proxy::passthrough::PassReason;
+use weir_proxy::observe::{Observer, PassedTotal, RequestTotal, Source};
+use weir_proxy::pass::PassReason;
 
 use super::causes::{Explanation, explain};
 use crate::report::status::{Cause, Passed, ReasonCount, Requests, Resource};
@@ -59,7 +58,7 @@ pub(super) fn by_resource(counters: &Counters) -> Vec<Resource> {
         let listed_upstream = counters.listed_upstream.get(resource).copied().unwrap_or_default();
         let reasons = count_reasons(totals).into_iter();
         let reasons =
-            reasons.map(|(reason, requests)| ReasonCount { reason: reason.reason().into(), requests });
+            reasons.map(|(reason, requests)| ReasonCount { reason: reason.label().into(), requests });
         Resource {
             resource: resource.into(),
             reads,
@@ -76,8 +75,8 @@ pub(super) fn by_resource(counters: &Counters) -> Vec<Resource> {
 
 /// The passed requests by reason, most frequent first.
 pub(super) fn by_reason(totals: &[PassedTotal]) -> Vec<Passed> {
-    let reasons = rank(totals, |total| total.reason.reason()).into_iter().map(|(reason, totals)| {
-        let causes = rank(totals.iter().copied(), |total| total.cause);
+    let reasons = rank(totals, |total| total.pass.reason().label()).into_iter().map(|(reason, totals)| {
+        let causes = rank(totals.iter().copied(), |total| total.pass);
         let causes: Vec<_> = causes.iter().map(|(_, totals)| describe_cause(totals)).collect();
         let explanations: Vec<_> = causes.iter().map(|cause| cause.explanation.as_str()).collect();
         let explanation = explanations.join(" ").into();
@@ -86,12 +85,12 @@ pub(super) fn by_reason(totals: &[PassedTotal]) -> Vec<Passed> {
     reasons.collect()
 }
 
-/// `totals` have one reason and cause, and are not empty.
+/// `totals` have one cause, and are not empty.
 fn describe_cause(totals: &[&PassedTotal]) -> Cause {
-    let reads = totals.iter().copied().filter(|total| Source::Passed(total.reason).is_read());
+    let reads = totals.iter().copied().filter(|total| Source::Passed(total.pass.reason()).is_read());
     let resources = rank(reads, |total| total.resource.clone());
     let resources: Vec<&str> = resources.iter().map(|(resource, _)| &**resource).collect();
-    let Explanation { cause, remedy } = explain(totals[0].reason, totals[0].cause, &resources);
+    let Explanation { cause, remedy } = explain(totals[0].pass, &resources);
     Cause {
         requests: count(totals),
         explanation: cause.into(),
@@ -126,13 +125,13 @@ fn count_reasons<'a>(totals: impl IntoIterator<Item = &'a RequestTotal>) -> Vec<
         }
     }
     let mut counts: Vec<_> = counts.into_iter().filter(|(_, requests)| *requests > 0).collect();
-    counts.sort_by_key(|(reason, requests)| (Reverse(*requests), reason.reason()));
+    counts.sort_by_key(|(reason, requests)| (Reverse(*requests), reason.label()));
     counts
 }
 
 #[cfg(test)]
 mod tests {
-    use weir_proxy::PassCause;
+    use weir_proxy::pass::Pass;
 
     use super::*;
 
@@ -182,15 +181,14 @@ mod tests {
     #[test]
     fn a_reason_is_explained_by_the_causes_that_occurred() {
         let totals = [
-            ("events", PassReason::NotARead, None, 2),
-            ("events", PassReason::NotMirrored, Some(PassCause::NeverMirrored), 4),
-            ("leases", PassReason::NotMirrored, Some(PassCause::ExcludedByDefault), 2),
-            ("secrets", PassReason::NotMirrored, Some(PassCause::ExcludedByDefault), 3),
+            ("events", Pass::NotARead, 2),
+            ("events", Pass::NeverMirrored, 4),
+            ("leases", Pass::ExcludedByDefault, 2),
+            ("secrets", Pass::ExcludedByDefault, 3),
         ];
-        let passed = by_reason(&totals.map(|(resource, reason, cause, requests)| PassedTotal {
+        let passed = by_reason(&totals.map(|(resource, pass, requests)| PassedTotal {
             resource: resource.into(),
-            reason,
-            cause,
+            pass,
             requests,
         }));
         let rows: Vec<_> = passed.iter().map(|row| (row.reason.as_str(), row.requests)).collect();
@@ -207,15 +205,14 @@ mod tests {
     #[test]
     fn a_lone_request_names_its_form_and_the_flag_that_loads_it() {
         let totals = [
-            ("pods", PassCause::NoProtobufMirror, 5),
-            ("other", PassCause::NoProtobufMirror, 4),
-            ("deployments.apps", PassCause::NoProtobufMirror, 3),
-            ("pods", PassCause::NoTableMirror, 2),
+            ("pods", Pass::NoProtobufMirror, 5),
+            ("other", Pass::NoProtobufMirror, 4),
+            ("deployments.apps", Pass::NoProtobufMirror, 3),
+            ("pods", Pass::NoTableMirror, 2),
         ];
-        let passed = by_reason(&totals.map(|(resource, cause, requests)| PassedTotal {
+        let passed = by_reason(&totals.map(|(resource, pass, requests)| PassedTotal {
             resource: resource.into(),
-            reason: PassReason::Lone,
-            cause: Some(cause),
+            pass,
             requests,
         }));
         let [protobuf, table] = passed[0].causes.as_slice() else { panic!("{passed:?}") };

@@ -17,7 +17,8 @@ use super::clients::identity_of;
 use super::usage::MIN_SWEEP_SIZE;
 use super::*;
 use crate::handler::outcome::Outcome;
-use crate::passthrough::{PassReason, PeerAddress};
+use crate::pass::Pass;
+use crate::passthrough::PeerAddress;
 use crate::response::body::{ProxyBody, Segments};
 use crate::response::status;
 
@@ -150,16 +151,12 @@ async fn server_side_failures_do_not_count_against_a_client() {
             "{status:?}"
         );
     }
-    let passed = [PassReason::Loading, PassReason::Freshness, PassReason::NoPermit, PassReason::Encoding];
+    let passed = [Pass::Loading, Pass::Freshness, Pass::NoPermit, Pass::Encoding];
     for reason in passed {
-        assert_eq!(
-            request.accepted_until_limited(&clients, |_| Outcome::pass(reason.into())),
-            None,
-            "{reason:?}"
-        );
+        assert_eq!(request.accepted_until_limited(&clients, |_| Outcome::pass(reason)), None, "{reason:?}");
     }
     let old = TestRequest::by("patient", "/api/v1/pods?resourceVersion=1&resourceVersionMatch=Exact");
-    assert_eq!(old.accepted_until_limited(&clients, |_| Outcome::pass(PassReason::TooOld.into())), None);
+    assert_eq!(old.accepted_until_limited(&clients, |_| Outcome::pass(Pass::TooOld)), None);
     assert!(clients.0.rates.clients.lock().is_empty(), "the client was never charged");
 }
 
@@ -167,7 +164,7 @@ async fn server_side_failures_do_not_count_against_a_client() {
 async fn all_watches_of_a_client_may_expire_once_before_they_count_as_refusals() {
     let expired: [fn(&TestRequest) -> Outcome; 2] = [
         |_| Outcome::Respond(Box::new(Response::new(ProxyBody::full("an error")))),
-        |_| Outcome::pass(PassReason::TooOld.into()),
+        |_| Outcome::pass(Pass::TooOld),
     ];
     for (index, expired) in expired.into_iter().enumerate() {
         let clients = ClientLimiter::new(LIMITS);
@@ -185,7 +182,7 @@ async fn all_watches_of_a_client_may_expire_once_before_they_count_as_refusals()
 #[tokio::test(start_paused = true)]
 async fn a_rejected_watch_counts_immediately() {
     let outcome: [fn(&TestRequest) -> Outcome; 2] = [
-        |_| Outcome::RelayDenial(None, Box::new(Status::unauthorized())),
+        |_| Outcome::RelayDenial(Pass::NoPermit, Box::new(Status::unauthorized())),
         |request| request.error(&Status::bad_request("what?")),
     ];
     for (index, outcome) in outcome.into_iter().enumerate() {
@@ -211,7 +208,7 @@ async fn an_unauthenticated_client_is_keyed_by_address() {
     let (broken, other) = (TestRequest::from([10, 0, 0, 1], WATCH), TestRequest::from([10, 0, 0, 2], WATCH));
     assert_eq!(
         broken.accepted_until_limited(&clients, |_| Outcome::RelayDenial(
-            None,
+            Pass::NoPermit,
             Box::new(Status::unauthorized())
         )),
         Some(50)

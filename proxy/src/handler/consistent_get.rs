@@ -19,8 +19,7 @@ use crate::flow_control::{RequestGuard, identity_of};
 use crate::hub::activity::Activity;
 use crate::mirror::Mirror;
 use crate::mirror::registry::MirrorState;
-use crate::observe::passed::PassCause;
-use crate::passthrough::PassReason;
+use crate::pass::Pass;
 use crate::request::ReadRequest;
 
 /// The longest that a get is held. A kubelet updates the status of its pods one by one.
@@ -39,7 +38,7 @@ impl Proxy {
                 Err(_) => mirror.get_sharing().record_late(),
             }
         }
-        Outcome::pass(PassReason::Freshness.because(PassCause::ConsistentGet))
+        Outcome::pass(Pass::ConsistentGet)
     }
 
     /// The mirror of a get, if its own events keep it at upstream's revision.

@@ -15,7 +15,7 @@ use super::Proxy;
 use super::outcome::Delegation;
 use super::upstream_watch::{Framing, UpstreamWatch};
 use crate::flow_control::fallback::{FallbackPermit, LARGE_RESPONSE_BYTES, ListKey};
-use crate::observe::passed::Pass;
+use crate::pass::Pass;
 use crate::passthrough::{CheckedSelector, PassedBody, PassedWatch};
 use crate::request::{ReadRequest, remove_shard_selector};
 use crate::response::body::{LongRunning, ProxyBody};
@@ -48,7 +48,6 @@ impl Proxy {
         delegation: Delegation,
     ) -> Response<ProxyBody> {
         let Delegation { pass, mut permit, mut handover, has_checked_selector, filter, .. } = delegation;
-        let Pass { reason, cause } = pass;
         if let Some(filter) = filter {
             parts.extensions.insert(filter);
         }
@@ -79,13 +78,10 @@ impl Proxy {
         let request = Request::from_parts(parts, body);
         // A fallback read should be as reliable as one served from the mirror.
         let response = match list.is_some() {
-            true => self.passthrough.forward_boxed_read(request, reason).await,
-            false => self.passthrough.forward_boxed(request, reason).await,
+            true => self.passthrough.forward_boxed_read(request, pass).await,
+            false => self.passthrough.forward_boxed(request, pass).await,
         };
         let (mut parts, body) = response.into_parts();
-        if let Some(cause) = cause {
-            parts.extensions.insert(cause);
-        }
         if is_long_running && parts.status.is_success() {
             parts.extensions.insert(LongRunning { is_watch });
         }
@@ -98,7 +94,7 @@ impl Proxy {
         let initial_events = permit.as_mut().and_then(FallbackPermit::take_initial_events);
         let body = match Framing::of(&parts).filter(|_| is_watch) {
             Some(framing) => {
-                let watch = UpstreamWatch::new(body, reason, framing, self.drain.deadline(), permit);
+                let watch = UpstreamWatch::new(body, pass, framing, self.drain.deadline(), permit);
                 match handover {
                     Some(handover) => handover.body(watch, initial_events),
                     None => watch.into_body(),
@@ -120,24 +116,21 @@ impl Proxy {
     }
 
     /// Forwards a request without its shard selector to get upstream's own 4xx response. Any
-    /// other response is replaced by `otherwise`.
+    /// other response is replaced by `error`.
     pub(super) async fn relay_denial(
         &self,
         mut parts: Parts,
         body: RequestBody,
-        Pass { reason, cause }: Pass,
-        otherwise: &Status,
+        pass: Pass,
+        error: &Status,
     ) -> Response<ProxyBody> {
-        let rejection = status::error_response(&parts, otherwise);
+        let rejection = status::error_response(&parts, error);
         if !remove_shard_selector(&mut parts) {
             return rejection;
         }
         // A tunnel would open before its response could be replaced.
         parts.headers.remove(UPGRADE);
-        let mut response = self.passthrough.forward_boxed(Request::from_parts(parts, body), reason).await;
-        if let Some(cause) = cause {
-            response.extensions_mut().insert(cause);
-        }
+        let response = self.passthrough.forward_boxed(Request::from_parts(parts, body), pass).await;
         if response.status().is_client_error() {
             response.map(|body| ProxyBody::Passed(Box::new((body, None))))
         } else {

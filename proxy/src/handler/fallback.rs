@@ -22,8 +22,7 @@ use crate::flow_control::fallback::{FallbackLimiter, FallbackPermit, ListSize};
 use crate::flow_control::{FlowControl, Rejection};
 use crate::mirror::Mirror;
 use crate::mirror::registry::MirrorState;
-use crate::observe::passed::Pass;
-use crate::passthrough::PassReason;
+use crate::pass::Pass;
 use crate::response::body::ProxyBody;
 use crate::response::{status, watch};
 
@@ -54,11 +53,11 @@ impl Proxy {
             return Ok(Outcome::Respond(Box::new(status::failed_watch(&Status::watch_compacted()))));
         }
         if let Access::Allowed(permit) = access
-            && let Some(response) = self.expire_watch(context, permit, pass.reason).await
+            && let Some(response) = self.expire_watch(context, permit, pass).await
         {
             return Ok(Outcome::Respond(Box::new(response)));
         }
-        let needs_filter = has_shard_selector && !self.is_never_mirrored(context, pass.reason, &admission);
+        let needs_filter = has_shard_selector && !self.is_never_mirrored(context, pass.reason(), &admission);
 
         // Anyone can invent a token, so those that upstream has not accepted have a limiter of their own.
         let FlowControl { fallback, unaccepted, .. } = &self.flow_control;
@@ -94,11 +93,11 @@ impl Proxy {
         &self,
         context: RequestContext<'_>,
         permit: &Permit,
-        reason: PassReason,
+        pass: Pass,
     ) -> Option<Response<ProxyBody>> {
         let (mirror, after) = self.resumption(context)?;
         // In other cases the nodes may be the trouble, and asking them would only delay the read.
-        if reason != PassReason::TooOld && !mirror.feed().is_listing() && !mirror.feed().is_reconnecting() {
+        if pass != Pass::TooOld && !mirror.feed().is_listing() && !mirror.feed().is_reconnecting() {
             return None;
         }
         let oldest = Box::pin(mirror.fanout().expired_below()).await.filter(|oldest| after < *oldest)?;

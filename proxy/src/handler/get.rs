@@ -8,27 +8,23 @@ use weir_core::{Object, ObjectKey, ResourceVersion};
 
 use crate::mirror::Mirror;
 use crate::mirror::epoch::Epoch;
-use crate::passthrough::PassReason;
+use crate::pass::Pass;
 
 /// Returns the object, or the reason to pass the request through.
-pub async fn get(mirror: &Mirror, key: &ObjectKey, intent: GetIntent) -> Result<Arc<Object>, PassReason> {
-    let epoch = mirror.epoch().ok_or(PassReason::Loading)?;
-    let newest = epoch.wait_for_newest(ResourceVersion::ZERO).await.ok_or(PassReason::Loading)?;
+pub async fn get(mirror: &Mirror, key: &ObjectKey, intent: GetIntent) -> Result<Arc<Object>, Pass> {
+    let epoch = mirror.epoch().ok_or(Pass::Loading)?;
+    let newest = epoch.wait_for_newest(ResourceVersion::ZERO).await.ok_or(Pass::Loading)?;
     match intent {
-        GetIntent::Refused => return Err(PassReason::NotARead),
-        GetIntent::Point(Freshness::Consistent) => return Err(PassReason::Freshness),
+        GetIntent::Refused => return Err(Pass::NotARead),
+        GetIntent::Point(Freshness::Consistent) => return Err(Pass::Freshness),
         GetIntent::Point(Freshness::NotOlderThan(wanted)) if wanted > newest => {
-            return Err(PassReason::NotReached);
+            return Err(Pass::NotReached);
         }
         GetIntent::Point(Freshness::NotOlderThan(_) | Freshness::Any) => {}
     }
     read(&epoch, key, newest).await
 }
 
-pub(super) async fn read(
-    epoch: &Epoch,
-    key: &ObjectKey,
-    at: ResourceVersion,
-) -> Result<Arc<Object>, PassReason> {
-    epoch.shards.get(key, at).await.ok().flatten().ok_or(PassReason::NotFound)
+pub(super) async fn read(epoch: &Epoch, key: &ObjectKey, at: ResourceVersion) -> Result<Arc<Object>, Pass> {
+    epoch.shards.get(key, at).await.ok().flatten().ok_or(Pass::NotFound)
 }

@@ -21,7 +21,7 @@ use crate::freshness::{self, NotFresh, ProofFallback, Proved};
 use crate::mirror::Mirror;
 use crate::mirror::proofs::Proof;
 use crate::mirror::remaining::PageStart;
-use crate::passthrough::PassReason;
+use crate::pass::Pass;
 use crate::response::list::{ListItems, ListMeta};
 use crate::shards::item::Transfer;
 use crate::shards::snapshot::Snapshot;
@@ -35,7 +35,7 @@ pub enum ListOutcome {
     /// The list from the mirror, with its freshness proof if one was required.
     Answer(ListMeta, ListItems, Option<Proof>),
     /// Pass the request through.
-    Pass(PassReason),
+    Pass(Pass),
     /// Respond with this error.
     Refuse(Status),
 }
@@ -86,7 +86,7 @@ pub(super) fn indexed_term<'a>(
 impl From<NotFresh> for ListOutcome {
     fn from(not_fresh: NotFresh) -> Self {
         match not_fresh {
-            NotFresh::Pass(reason) => Self::Pass(reason),
+            NotFresh::Pass(pass) => Self::Pass(pass),
             NotFresh::Refuse(status) => Self::Refuse(*status),
         }
     }
@@ -142,7 +142,7 @@ impl ListRequest<'_> {
                         Err(ListOutcome::Refuse(_))
                             if self.reach == ListScope::Collection && self.interest.shard.is_none() =>
                         {
-                            Err(ListOutcome::Pass(PassReason::NotReached))
+                            Err(ListOutcome::Pass(Pass::NotReached))
                         }
                         proved => Ok((proved?, start)),
                     },
@@ -172,7 +172,7 @@ impl ListRequest<'_> {
     /// and refuses a future revision at once, so a list ahead of the mirror is passed through. With a shard
     /// selector that is impossible, and a probe tells whether the revision exists.
     async fn check_stored(&self, at: ResourceVersion) -> Result<(), ListOutcome> {
-        let not_reached = || ListOutcome::Pass(PassReason::NotReached);
+        let not_reached = || ListOutcome::Pass(Pass::NotReached);
         let epoch = self.mirror.epoch().ok_or_else(not_reached)?;
         if epoch.newest() >= Some(at) {
             return Ok(());
@@ -300,12 +300,12 @@ impl ListRequest<'_> {
     }
 
     /// The reason to pass through a list that is outside the mirror's window, since upstream may be able to serve it.
-    pub(super) fn outside_window(&self, error: ShardReadError, at: ResourceVersion) -> PassReason {
+    pub(super) fn outside_window(&self, error: ShardReadError, at: ResourceVersion) -> Pass {
         tracing::debug!(%error, %at, resource = %self.mirror.spec().id.resource, "list is outside the window");
         match error {
-            ShardReadError::TooOld { .. } => PassReason::TooOld,
-            ShardReadError::NotReached { .. } => PassReason::NotReached,
-            ShardReadError::NotMine | ShardReadError::Empty => PassReason::Loading,
+            ShardReadError::TooOld { .. } => Pass::TooOld,
+            ShardReadError::NotReached { .. } => Pass::NotReached,
+            ShardReadError::NotMine | ShardReadError::Empty => Pass::Loading,
         }
     }
 }

@@ -9,8 +9,7 @@ use super::handover::Handover;
 use crate::audit::context::AuditContext;
 use crate::flow_control::RequestGuard;
 use crate::flow_control::fallback::FallbackPermit;
-use crate::observe::passed::{Pass, PassCause};
-use crate::passthrough::PassReason;
+use crate::pass::Pass;
 use crate::request::ReadRequest;
 use crate::response::body::ProxyBody;
 use crate::response::status;
@@ -22,9 +21,9 @@ pub(crate) enum Outcome {
     /// Pass the request through.
     Delegate(Delegation),
     /// Forward the request without its shard selector, and replace any response but a 4xx with this error.
-    RelayDenial(Option<PassCause>, Box<Status>),
+    RelayDenial(Pass, Box<Status>),
     /// Like `RelayDenial`, for a resource that upstream may not serve. A list asks for one object only.
-    RelayNotFound(Option<PassCause>, Box<Status>),
+    RelayNotFound(Pass, Box<Status>),
 }
 
 /// A request that is passed through.
@@ -85,9 +84,7 @@ impl Outcome {
             Self::Respond(response) if response.status().is_client_error() && response.status() != 429 => {
                 guard.charge_rejection();
             }
-            Self::Delegate(Delegation { pass: Pass { reason: PassReason::TooOld, .. }, .. })
-                if request.is_watch() =>
-            {
+            Self::Delegate(Delegation { pass: Pass::TooOld, .. }) if request.is_watch() => {
                 guard.charge_expired_watch();
             }
             Self::RelayDenial(..) | Self::RelayNotFound(..) => guard.charge_rejection(),

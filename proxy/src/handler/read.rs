@@ -22,8 +22,7 @@ use crate::freshness::scope::resolve_scope;
 use crate::mirror::proofs::{PROOF_TIMEOUT, Proof};
 use crate::mirror::segment_cache::MirrorSegments;
 use crate::mirror::{Mirror, UsageGuard};
-use crate::observe::passed::{Pass, PassCause};
-use crate::passthrough::PassReason;
+use crate::pass::Pass;
 use crate::peers::feeds::PROVE_RPC_TIMEOUT;
 use crate::request::{ResponseFormat, Target};
 use crate::response::body::{BodyGuards, ProxyBody};
@@ -63,27 +62,27 @@ impl MirrorRead<'_> {
     }
 
     /// A store responds alike if it is empty and if its node has fallen silent during the read.
-    fn with_missing_shard(&self, reason: PassReason) -> Pass {
-        let is_missing = reason == PassReason::Loading && self.proxy.mirrors.has_unavailable_shard();
-        reason.because(is_missing.then_some(PassCause::MissingShard))
+    fn with_missing_shard(&self, pass: Pass) -> Pass {
+        let is_missing = pass == Pass::Loading && self.proxy.mirrors.has_unavailable_shard();
+        if is_missing { Pass::MissingShard } else { pass }
     }
 
     async fn dispatch(&self) -> Result<Verdict, Status> {
         let is_namespaced = self.mirror.spec().is_namespaced;
         match &self.context.request.target {
             Target::Object { namespace, .. } if is_namespaced != namespace.is_some() => {
-                Ok(Verdict::free(PassReason::NotARead))
+                Ok(Verdict::free(Pass::NotARead))
             }
             Target::Object { namespace, name } => {
                 self.get(&ObjectKey::new(namespace.as_deref().unwrap_or_default(), name)).await
             }
             Target::Collection { namespace, .. } if namespace.is_some() && !is_namespaced => {
-                Ok(Verdict::free(PassReason::NotARead))
+                Ok(Verdict::free(Pass::NotARead))
             }
             // Upstream serves a legacy watch of one namespaced object only if the path includes the
             // namespace.
             Target::Collection { namespace: None, name: Some(_), .. } if is_namespaced => {
-                Ok(Verdict::free(PassReason::NotARead))
+                Ok(Verdict::free(Pass::NotARead))
             }
             Target::Collection { namespace, name, path } => {
                 self.collection(namespace.as_deref(), name.as_deref(), *path).await
@@ -127,7 +126,7 @@ impl MirrorRead<'_> {
                 let (body, is_compressed) = self.compress(body).await;
                 Ok(Verdict::Respond(self.respond(body, is_compressed, None, proof)))
             }
-            Err(reason) => Ok(Verdict::declined(reason, self.context.request, ListSize::Object)),
+            Err(pass) => Ok(Verdict::declined(pass, self.context.request, ListSize::Object)),
         }
     }
 

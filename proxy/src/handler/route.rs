@@ -1,11 +1,11 @@
-//! Finds the mirror of a read, or the [`PassReason`] for which it has none.
+//! Finds the mirror of a read, or the [`Pass`] for which it has none.
 //!
 //! | step | function | no mirror serves the read if |
 //! |---|---|---|
 //! | before the client limits | [`Proxy::route_get`] | it is a get that fails one of the checks before authorization |
 //! | for a consistent get | [`Proxy::serve_consistent_get`] | it cannot share a probe |
 //! | before authorization | [`Proxy::require_mirror`] | the resource is not mirrored |
-//! | before authorization | [`require_known_options`] | it has a parameter or a media type that weir does not know |
+//! | before authorization | [`ReadRequest::require_understood`] | it has a parameter or a media type that weir does not know |
 //! | authorization | [`Proxy::fall_back_without_permit`] | its review is slow, fails or denies it |
 //! | with a permit | [`Proxy::route`] | no mirror has its encoding, is worth starting, or is ready |
 //! | before a proof | `MirrorRead::direct_permit` | it is small, not of a fleet, and within the budget |
@@ -25,10 +25,9 @@ use super::loading::is_loading;
 use super::verdict::Verdict;
 use super::{Proxy, RequestContext};
 use crate::flow_control::Rejection;
-use crate::mirror::registry::{MirrorState, Refusal};
+use crate::mirror::registry::MirrorState;
 use crate::mirror::{Mirror, UsageGuard};
-use crate::observe::passed::{Pass, PassCause};
-use crate::passthrough::PassReason;
+use crate::pass::{Pass, Refusal};
 use crate::request::{MirrorChoice, ReadKind, ReadRequest, ResponseFormat};
 
 /// The destination of an authorized read.
@@ -46,7 +45,7 @@ impl Proxy {
     ) -> Result<&'a ReadRequest, Pass> {
         if request.kind() == ReadKind::Get {
             self.require_allowed(request)?;
-            require_known_options(request, parts)?;
+            request.require_understood(parts)?;
         }
         Ok(request)
     }
@@ -56,14 +55,13 @@ impl Proxy {
         if self.mirrors.allows(&request.resource) {
             return Ok(());
         }
-        let cause = if is_never_mirrored(&request.resource.group_resource()) {
-            PassCause::NeverMirrored
+        Err(if is_never_mirrored(&request.resource.group_resource()) {
+            Pass::NeverMirrored
         } else if self.mirrors.has_allowlist() {
-            PassCause::NotNamed
+            Pass::NotNamed
         } else {
-            PassCause::ExcludedByDefault
-        };
-        Err(PassReason::NotMirrored.because(cause))
+            Pass::ExcludedByDefault
+        })
     }
 
     /// Fails if the resource is known to have no mirror. Upstream then authorizes the request itself, which
@@ -75,7 +73,7 @@ impl Proxy {
         let id = format.filter(|_| !request.has_shard_selector()).map(|format| request.mirror_id(format));
         match id.filter(|id| self.mirrors.is_refused(id)).and_then(|id| self.mirrors.refusal(&id)) {
             None | Some(Refusal::MemoryLimit) => Ok(()),
-            Some(refusal) => Err(PassReason::NotMirrored.because(cause_of(refusal))),
+            Some(refusal) => Err(Pass::Refused(refusal)),
         }
     }
 
@@ -92,23 +90,23 @@ impl Proxy {
             return pass(unserved_encoding(parts));
         }
         if !self.is_worth_a_mirror(context, &id) {
-            return pass(PassReason::Lone.because(missing_form(&id)));
+            return pass(missing_form(&id));
         }
         context.record_reader(&self.mirrors.readers, &id);
         if self.mirrors.has_unavailable_shard() {
-            return pass_limited(PassReason::Loading.because(PassCause::MissingShard));
+            return pass_limited(Pass::MissingShard);
         }
         let (mut states, in_use) = self.mirrors.acquire(&id).await;
         let mut state = states.borrow().clone();
         if is_loading(&state) {
             if let Some(permit) = Box::pin(self.wait_for_load(context, &id, &mut states)).await? {
-                return Ok(Route::Upstream(Verdict::admitted(PassReason::Loading, permit)));
+                return Ok(Route::Upstream(Verdict::admitted(Pass::Loading, permit)));
             }
             state = states.borrow().clone();
         }
         let mirror = match state {
             MirrorState::Ready(_) if self.mirrors.health(&id) == Health::Stale => {
-                return pass_limited(PassReason::Freshness.because(PassCause::StaleMirror));
+                return pass_limited(Pass::StaleMirror);
             }
             MirrorState::Ready(mirror) => mirror,
             MirrorState::Refused => return Ok(Route::Upstream(self.pass_refused(request, &id))),
@@ -116,7 +114,7 @@ impl Proxy {
             MirrorState::Loading | MirrorState::Over if self.mirrors.family(&request.resource) != family => {
                 return Box::pin(self.route(context)).await;
             }
-            MirrorState::Loading | MirrorState::Over => return pass_limited(PassReason::Loading.into()),
+            MirrorState::Loading | MirrorState::Over => return pass_limited(Pass::Loading),
         };
         // The family may have been unknown or outdated before the mirror started.
         let actual_family = mirror.spec().form.family();
@@ -127,27 +125,27 @@ impl Proxy {
         };
         match format.filter(|format| format.representation == id.representation) {
             Some(format) => Ok(Route::Mirror { mirror, in_use, format }),
-            None => pass(PassReason::Encoding.into()),
+            None => pass(Pass::Encoding),
         }
     }
 
     /// The verdict for a read whose mirror has failed to start.
     fn pass_refused(&self, request: &ReadRequest, id: &MirrorId) -> Verdict {
-        let refusal = self.mirrors.refusal(id);
-        let cause = refusal.map(cause_of);
-        let may_start_later = !matches!(refusal, None | Some(Refusal::Unsupported | Refusal::Absent));
-        if refusal == Some(Refusal::MemoryLimit) {
-            Verdict::limited(PassReason::NotMirrored.because(cause), request)
-        } else if request.has_shard_selector() && may_start_later {
+        let is_table = id.representation.has_columns();
+        Verdict::free(match self.mirrors.refusal(id) {
+            Some(refusal @ Refusal::MemoryLimit) => return Verdict::limited(Pass::Refused(refusal), request),
             // The client may be relying on a mirror's filter.
-            Verdict::free(PassReason::Loading.because(cause))
-        } else if id.representation.has_columns() {
+            Some(refusal @ (Refusal::Transient | Refusal::Forbidden | Refusal::ByNodes))
+                if request.has_shard_selector() =>
+            {
+                Pass::ShardedRefused(refusal)
+            }
             // Upstream's columns are unknown.
-            let cause = cause.filter(|cause| *cause != PassCause::Unsupported).unwrap_or(PassCause::Table);
-            Verdict::free(PassReason::Encoding.because(cause))
-        } else {
-            Verdict::free(PassReason::NotMirrored.because(cause))
-        }
+            None | Some(Refusal::Unsupported) if is_table => Pass::Table,
+            Some(refusal) if is_table => Pass::TableRefused(refusal),
+            Some(refusal) => Pass::Refused(refusal),
+            None => Pass::NotMirrored,
+        })
     }
 
     /// Whether a mirror exists or this request should start one. A shard selector always does, because upstream
@@ -174,34 +172,16 @@ impl Proxy {
     }
 }
 
-/// Fails if the read has a parameter or a media type that weir does not know.
-pub(super) fn require_known_options(request: &ReadRequest, parts: &Parts) -> Result<(), Pass> {
-    request.require_understood(parts).map_err(|reason| {
-        reason.because((reason == PassReason::Options).then_some(PassCause::UnknownParameter))
-    })
-}
-
 fn unserved_encoding(parts: &Parts) -> Pass {
     let accept = parts.headers.get(ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
-    PassReason::Encoding.because(accept.contains("as=Table").then_some(PassCause::Table))
+    if accept.contains("as=Table") { Pass::Table } else { Pass::Encoding }
 }
 
-fn missing_form(id: &MirrorId) -> PassCause {
+fn missing_form(id: &MirrorId) -> Pass {
     match id.representation {
-        Representation::Objects(Format::Json) => PassCause::NoJsonMirror,
-        Representation::Objects(Format::Protobuf) => PassCause::NoProtobufMirror,
-        Representation::Metadata(_) => PassCause::NoMetadataMirror,
-        Representation::Table => PassCause::NoTableMirror,
-    }
-}
-
-fn cause_of(refusal: Refusal) -> PassCause {
-    match refusal {
-        Refusal::Unsupported => PassCause::Unsupported,
-        Refusal::Absent => PassCause::Absent,
-        Refusal::Transient => PassCause::StartFailed,
-        Refusal::Forbidden => PassCause::Forbidden,
-        Refusal::MemoryLimit => PassCause::TooLarge,
-        Refusal::ByNodes => PassCause::RefusedByNodes,
+        Representation::Objects(Format::Json) => Pass::NoJsonMirror,
+        Representation::Objects(Format::Protobuf) => Pass::NoProtobufMirror,
+        Representation::Metadata(_) => Pass::NoMetadataMirror,
+        Representation::Table => Pass::NoTableMirror,
     }
 }

@@ -25,8 +25,7 @@ use super::verdict::{Access, Admission};
 use super::{Proxy, RequestContext};
 use crate::auth::NoPermit;
 use crate::flow_control::{Rejection, RequestGuard};
-use crate::observe::passed::{Pass, PassCause};
-use crate::passthrough::PassReason;
+use crate::pass::{Pass, PassReason};
 use crate::request::{ReadRequest, shard_selector_not_acceptable};
 use crate::response::status;
 use crate::shard_prefix::{Collection, Naming, ShardPrefix};
@@ -40,7 +39,7 @@ impl Proxy {
     pub(super) async fn serve_under_prefix(
         &self,
         parts: &mut Parts,
-        read: Result<ReadRequest, PassReason>,
+        read: Result<ReadRequest, Pass>,
         prefix: &ShardPrefix,
     ) -> (Outcome, Option<RequestGuard>) {
         let collection = match ShardPrefix::collection(parts) {
@@ -58,7 +57,7 @@ impl Proxy {
         {
             let outcome = match (filter, read) {
                 (Err(status), _) => Outcome::error(parts, &status),
-                (Ok(_), Err(reason)) => refuse_unserved(parts, &collection, reason),
+                (Ok(_), Err(pass)) => refuse_unserved(parts, &collection, pass.reason()),
                 (Ok(_), Ok(_)) => refuse_unauthenticated(parts, reason),
             };
             return (outcome, None);
@@ -69,7 +68,7 @@ impl Proxy {
                 let outcome = match self.clients().admit(parts, &request) {
                     Ok(guard) => {
                         guard.charge_rejection();
-                        Outcome::RelayNotFound(None, status)
+                        Outcome::RelayNotFound(Pass::NotMirrored, status)
                     }
                     Err(rejection) => Outcome::error(parts, &rejection.into()),
                 };
@@ -77,8 +76,8 @@ impl Proxy {
             }
             (Naming::Unclear(status), _, Err(_)) => return (Outcome::error(parts, &status), None),
             (Naming::Named, Err(status), _) => return (Outcome::error(parts, &status), None),
-            (Naming::Named, Ok(_), Err(reason)) => {
-                return (refuse_unserved(parts, &collection, reason), None);
+            (Naming::Named, Ok(_), Err(pass)) => {
+                return (refuse_unserved(parts, &collection, pass.reason()), None);
             }
             (Naming::Named, Ok(Some(query)), Ok(request)) => {
                 parts.extensions.insert(FilteredByPrefix);
@@ -142,7 +141,7 @@ impl Proxy {
         admission: &Admission,
     ) -> Option<Outcome> {
         let RequestContext { parts, request, .. } = context;
-        let reason = pass.reason;
+        let reason = pass.reason();
         let is_unmirrored = reason == PassReason::NotMirrored && matches!(admission, Admission::Free);
         let is_never_mirrored = self.is_never_mirrored(context, reason, admission);
         let error = if is_prefixed(parts) {
@@ -158,10 +157,10 @@ impl Proxy {
         Some(match (access, reason) {
             (Access::Missing(NoPermit::Undecided), _) => reject(Rejection::ShardedReviewFailed),
             (Access::Missing(NoPermit::Denied | NoPermit::Unasked), _) => {
-                Outcome::RelayDenial(pass.cause, Box::new(Rejection::ShardedWithoutPermit.into()))
+                Outcome::RelayDenial(pass, Box::new(Rejection::ShardedWithoutPermit.into()))
             }
             (Access::Missing(_), _) if !(is_prefixed(parts) && is_impersonated) => {
-                Outcome::RelayDenial(pass.cause, Box::new(error))
+                Outcome::RelayDenial(pass, Box::new(error))
             }
             (_, PassReason::Audit) => reject(Rejection::ShardedWithoutAudit),
             (_, PassReason::NotMirrored) if !is_unmirrored => reject(Rejection::ShardedMirrorNotReady),
@@ -169,11 +168,11 @@ impl Proxy {
                 reject(Rejection::ShardedMirrorNotReady)
             }
             (_, PassReason::NotMirrored) if is_prefixed(parts) && self.may_be_absent(request) => {
-                Outcome::RelayNotFound(pass.cause, Box::new(error))
+                Outcome::RelayNotFound(pass, Box::new(error))
             }
             // The resource did not exist a moment ago. If it does now, its mirror is about to start.
             (_, PassReason::NotMirrored) if !is_prefixed(parts) && !is_never_mirrored => {
-                Outcome::RelayNotFound(pass.cause, Box::new(Rejection::ShardedMirrorNotReady.into()))
+                Outcome::RelayNotFound(pass, Box::new(Rejection::ShardedMirrorNotReady.into()))
             }
             _ => Outcome::error(parts, &error),
         })
@@ -182,7 +181,7 @@ impl Proxy {
     /// Passes through a request that is not a read of a mirror. Only a deletecollection and a WebSocket watch may
     /// keep a shard selector; [`Passthrough`](crate::passthrough::Passthrough) rejects all others that have one.
     pub(super) async fn route_unserved(&self, parts: &Parts, pass: Pass) -> Outcome {
-        let reason = pass.reason;
+        let reason = pass.reason();
         let is_deletion = parts.method == Method::DELETE && reason != PassReason::Upgrade;
         let may_select = is_deletion || (parts.method == Method::GET && reason == PassReason::Upgrade);
         let query = parts.uri.query().filter(|_| may_select).map(Query::parse).unwrap_or_default();
@@ -299,12 +298,11 @@ impl Unserved {
 /// Refuses a caller who may not learn what the prefix names. Any collection may be among them, so none is served.
 fn refuse_unauthenticated(parts: &Parts, reason: NoPermit) -> Outcome {
     match reason {
-        NoPermit::NoToken => Outcome::RelayDenial(
-            Some(PassCause::NoCredential),
-            Box::new(unserved_prefix(PassReason::NoPermit)),
-        ),
+        NoPermit::NoToken => {
+            Outcome::RelayDenial(Pass::NoCredential, Box::new(unserved_prefix(PassReason::NoPermit)))
+        }
         NoPermit::Denied => {
-            Outcome::RelayDenial(Some(PassCause::Denied), Box::new(Rejection::ShardedWithoutPermit.into()))
+            Outcome::RelayDenial(Pass::Denied, Box::new(Rejection::ShardedWithoutPermit.into()))
         }
         _ => Outcome::error(parts, &Rejection::ShardedReviewFailed.into()),
     }

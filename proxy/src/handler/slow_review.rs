@@ -30,8 +30,7 @@ use crate::auth::{NoPermit, SlowReview};
 use crate::flow_control::Rejection;
 use crate::flow_control::fallback::{FallbackLimiter, FallbackPermit, ListKey, ListSize};
 use crate::mirror::registry::MirrorState;
-use crate::observe::passed::PassCause;
-use crate::passthrough::PassReason;
+use crate::pass::Pass;
 
 /// A mirror below both sizes has no large list.
 const SMALL_MIRROR_OBJECTS: usize = 1_000;
@@ -55,7 +54,7 @@ impl Proxy {
             } else {
                 Admission::PresumedLarge
             };
-            let pass = PassReason::NoPermit.because(PassCause::SlowReview);
+            let pass = Pass::SlowReview;
             self.fall_back(context, Access::Missing(NoPermit::Undecided), pass, admission).await
         };
         match Box::pin(fall_back).await {

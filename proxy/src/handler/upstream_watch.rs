@@ -20,7 +20,8 @@ use weir_upstream::BoxError;
 
 use crate::drain::DrainDeadline;
 use crate::flow_control::fallback::FallbackPermit;
-use crate::passthrough::{PassReason, PassedBody};
+use crate::pass::Pass;
+use crate::passthrough::PassedBody;
 use crate::response::body::{ProxyBody, Segments};
 
 /// A watch that ends this soon without an event was rejected: the shortest `timeoutSeconds` is 1.
@@ -130,12 +131,12 @@ where
 {
     pub(super) fn new(
         body: B,
-        reason: PassReason,
+        pass: Pass,
         framing: Framing,
         drain: DrainDeadline,
         permit: Option<FallbackPermit>,
     ) -> Self {
-        let expired = (reason == PassReason::TooOld).then(|| ExpiredEvent::of(framing));
+        let expired = (pass == Pass::TooOld).then(|| ExpiredEvent::of(framing));
         Self { body, framing, drain, _permit: permit, expired }
     }
 
@@ -215,8 +216,7 @@ mod tests {
         let body = StreamBody::new(futures_util::stream::pending::<Result<Frame<Bytes>, BoxError>>());
         let framing = Framing::Lines { is_at_boundary: true };
         let permit = FallbackLimiter::new().watch(None).ok();
-        let mut watch =
-            UpstreamWatch::new(body, PassReason::Loading, framing, Drain::new().deadline(), permit);
+        let mut watch = UpstreamWatch::new(body, Pass::Loading, framing, Drain::new().deadline(), permit);
         tokio::time::timeout(Duration::from_secs(3_600), watch.next()).await.unwrap_err();
     }
 
@@ -227,7 +227,7 @@ mod tests {
         );
         let end = futures_util::stream::once(tokio::time::sleep(after)).filter_map(async |()| None);
         let body = StreamBody::new(Box::pin(chunks.chain(end)));
-        let mut watch = UpstreamWatch::new(body, PassReason::TooOld, framing, Drain::new().deadline(), None);
+        let mut watch = UpstreamWatch::new(body, Pass::TooOld, framing, Drain::new().deadline(), None);
         let mut relayed = Vec::new();
         while let Some(data) = watch.next().await.map_err(|error: BoxError| error).unwrap() {
             relayed.push(data);

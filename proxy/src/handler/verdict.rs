@@ -4,8 +4,7 @@ use http::Response;
 
 use crate::auth::{NoPermit, Permit};
 use crate::flow_control::fallback::{FallbackPermit, ListSize};
-use crate::observe::passed::{Pass, PassCause};
-use crate::passthrough::PassReason;
+use crate::pass::{Pass, PassReason};
 use crate::request::{ReadKind, ReadRequest};
 use crate::response::body::ProxyBody;
 
@@ -38,27 +37,26 @@ pub(super) enum Access<'a> {
 }
 
 impl Verdict {
-    pub(super) fn free(pass: impl Into<Pass>) -> Self {
-        Self::Pass(pass.into(), Admission::Free)
+    pub(super) fn free(pass: Pass) -> Self {
+        Self::Pass(pass, Admission::Free)
     }
 
     /// For a read whose size no mirror has estimated.
-    pub(super) fn limited(pass: impl Into<Pass>, request: &ReadRequest) -> Self {
-        Self::Pass(pass.into(), Admission::Limited(ListSize::guess(request)))
+    pub(super) fn limited(pass: Pass, request: &ReadRequest) -> Self {
+        Self::Pass(pass, Admission::Limited(ListSize::guess(request)))
     }
 
-    pub(super) fn admitted(pass: impl Into<Pass>, permit: FallbackPermit) -> Self {
-        Self::Pass(pass.into(), Admission::Admitted(permit))
+    pub(super) fn admitted(pass: Pass, permit: FallbackPermit) -> Self {
+        Self::Pass(pass, Admission::Admitted(permit))
     }
 
     pub(super) fn direct(permit: FallbackPermit) -> Self {
-        Self::admitted(PassReason::Freshness.because(PassCause::DirectRead), permit)
+        Self::admitted(Pass::DirectRead, permit)
     }
 
     /// For a read that a ready mirror has declined.
-    pub(super) fn declined(pass: impl Into<Pass>, request: &ReadRequest, size: ListSize) -> Self {
-        let pass = pass.into();
-        let is_limited = match pass.reason {
+    pub(super) fn declined(pass: Pass, request: &ReadRequest, size: ListSize) -> Self {
+        let is_limited = match pass.reason() {
             PassReason::Loading | PassReason::Freshness => true,
             PassReason::TooOld | PassReason::NotReached => request.kind() != ReadKind::Get,
             _ => false,

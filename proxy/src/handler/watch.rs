@@ -20,7 +20,7 @@ use crate::hub::follow::HubFollower;
 use crate::mirror::Mirror;
 use crate::mirror::epoch::Epoch;
 use crate::mirror::proofs::Proof;
-use crate::passthrough::PassReason;
+use crate::pass::Pass;
 use crate::response::initial::InitialEvents;
 use crate::response::watch::{EventEncoder, WatchPlan};
 use crate::shards::item::Transfer;
@@ -35,7 +35,7 @@ pub enum WatchOutcome {
     /// The timeout has already expired.
     Over,
     /// Pass the request through.
-    Pass(PassReason),
+    Pass(Pass),
     /// Send this error as a watch event, where clients expect it, and end the stream.
     Failed(Status),
 }
@@ -70,7 +70,7 @@ impl WatchRequest<'_> {
         let intent = self.options.watch_intent()?;
         let Some(timeout) = self.timeout() else { return Ok(WatchOutcome::Over) };
         if self.has_unknown_columns() {
-            return Ok(WatchOutcome::Pass(PassReason::Encoding));
+            return Ok(WatchOutcome::Pass(Pass::Table));
         }
         let has_initial_events = matches!(intent, WatchIntent::State { .. });
         let has_end_bookmark = matches!(intent, WatchIntent::State { has_end_bookmark: true, .. });
@@ -80,7 +80,7 @@ impl WatchRequest<'_> {
         };
         // Open the hub before reading the snapshot, so that later events are already being delivered.
         let Some(follower) = self.follow(&epoch, at.label) else {
-            return Ok(WatchOutcome::Pass(PassReason::Loading));
+            return Ok(WatchOutcome::Pass(Pass::Loading));
         };
         let shards = epoch.shards.with_transfer(transfer);
         let initial = match has_initial_events {
@@ -90,7 +90,7 @@ impl WatchRequest<'_> {
                         snapshot.be_patient();
                         Some(snapshot.into())
                     }
-                    Err(_) => return Ok(WatchOutcome::Pass(PassReason::Loading)),
+                    Err(_) => return Ok(WatchOutcome::Pass(Pass::Loading)),
                 }
             }
             false => None,
@@ -127,7 +127,7 @@ impl WatchRequest<'_> {
         };
         let fresh = freshness::prove(self.mirror, &self.interest.scope, freshness, fallback).await;
         fresh.map_err(|not_fresh| match not_fresh {
-            NotFresh::Pass(reason) => WatchOutcome::Pass(reason),
+            NotFresh::Pass(pass) => WatchOutcome::Pass(pass),
             NotFresh::Refuse(status) => WatchOutcome::Failed(*status),
         })
     }
@@ -207,8 +207,8 @@ impl WatchRequest<'_> {
 /// Resumes a watch from a revision. A revision beyond the mirror's is valid if upstream has reached it, since
 /// it may come from a list of another resource. If upstream has not, its history was rolled back.
 async fn resume(mirror: &Mirror, scope: &Scope, after: ResourceVersion) -> Result<Proved, WatchOutcome> {
-    let epoch = mirror.epoch().ok_or(WatchOutcome::Pass(PassReason::Loading))?;
-    let window = epoch.shards.window().ok_or(WatchOutcome::Pass(PassReason::Loading))?;
+    let epoch = mirror.epoch().ok_or(WatchOutcome::Pass(Pass::Loading))?;
+    let window = epoch.shards.window().ok_or(WatchOutcome::Pass(Pass::Loading))?;
     if !mirror.may_resume(after) {
         // Upstream would accept this revision and skip events that the client never received.
         return Err(WatchOutcome::Failed(Status::watch_too_old(after, window.floor)));
@@ -218,14 +218,14 @@ async fn resume(mirror: &Mirror, scope: &Scope, after: ResourceVersion) -> Resul
             Some(gap) if gap.is_unchanged(scope, after) => {
                 Ok(Proved { epoch, fresh: Fresh::at(window.floor) })
             }
-            Some(_) | None => Err(WatchOutcome::Pass(PassReason::TooOld)),
+            Some(_) | None => Err(WatchOutcome::Pass(Pass::TooOld)),
         };
     }
     if after > window.frontier {
         match freshness::is_reached_upstream(mirror, after).await {
             Some(true) => {}
             Some(false) => return Err(WatchOutcome::Failed(Status::watch_too_old(after, window.floor))),
-            None => return Err(WatchOutcome::Pass(PassReason::NotReached)),
+            None => return Err(WatchOutcome::Pass(Pass::NotReached)),
         }
     }
     Ok(Proved { epoch, fresh: Fresh::at(after) })

@@ -29,10 +29,11 @@ use super::consistency::ConsistencyChecker;
 use super::consistency::suspension::Suspension;
 use super::feed::{Feed, RemoteFeed, any_node_lacks_memory};
 use super::nodes::NodeTracker;
-use super::registry::{Backing, Entry, MirrorState, Mirrors, Refusal, StartError};
+use super::registry::{Backing, Entry, MirrorState, Mirrors, StartError};
 use super::watchdog::{ReportSource, Watchdog};
 use crate::hub::fanout::Fanout;
 use crate::hub::relists::Relists;
+use crate::pass::Refusal;
 use crate::peers::Peers;
 use crate::shards::Shards;
 

@@ -36,6 +36,7 @@ use super::proofs::ProofMetrics;
 use super::segment_cache::SegmentCache;
 use super::{Mirror, UsageGuard};
 use crate::hub::delivery::DeliveryMetrics;
+use crate::pass::Refusal;
 use crate::peers::Peers;
 use crate::readers::Readers;
 
@@ -129,23 +130,6 @@ pub(super) struct Started {
     refusal: Mutex<Option<Refusal>>,
     /// Whether it was started at startup. It then waits for a missing permission without any request.
     pub(super) is_configured: AtomicBool,
-}
-
-/// The reason why a mirror is refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Refusal {
-    /// The resource cannot be mirrored.
-    Unsupported,
-    /// Upstream does not serve the resource, but its definition may be installed at any moment.
-    Absent,
-    /// Discovery failed because of weir's credentials, permissions or connection.
-    Transient,
-    /// Upstream has refused weir's own identity twice in a row.
-    Forbidden,
-    /// The mirror exceeds the memory limit of this process or of a shard node.
-    MemoryLimit,
-    /// The shard nodes lack a permission or the name in `--mirror`.
-    ByNodes,
 }
 
 impl Started {

@@ -10,8 +10,8 @@ use tracing::info;
 use weir_core::query::Query;
 use weir_daemon::telemetry::ACCESS_LOG_TARGET;
 
-use super::passed::PassCause;
 use super::record::{RequestRecord, RequestSink, Stage, cut};
+use crate::pass::Pass;
 
 /// Logs each request when its response has ended.
 #[derive(Clone, Copy, Debug)]
@@ -22,7 +22,7 @@ pub struct AccessLog;
 pub(super) struct LogDetails {
     resource_version: Box<str>,
     audit_id: Box<str>,
-    cause: Option<PassCause>,
+    cause: Option<&'static str>,
 }
 
 impl RequestSink for AccessLog {
@@ -45,7 +45,7 @@ impl LogDetails {
         if let Some(id) = audit_id(response.headers()) {
             self.audit_id = id;
         }
-        self.cause = response.extensions().get().copied();
+        self.cause = response.extensions().get().copied().and_then(Pass::cause);
     }
 
     pub(super) fn log(&self, request: &RequestRecord, stage: Stage) {
@@ -61,7 +61,7 @@ impl LogDetails {
             resource_version = field(&self.resource_version).as_deref(),
             code = request.code,
             source = request.source.label(),
-            cause = self.cause.map(tracing::field::debug),
+            cause = self.cause.map(tracing::field::display),
             bytes,
             seconds = duration.as_micros() as f64 / 1e6,
             user = request.user.as_deref().and_then(field).as_deref(),

@@ -16,8 +16,8 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::histogram::Histogram;
 use weir_core::request_info::{RequestInfo, Verb};
 
-use super::passed::{PassCause, PassedTotal};
 use super::record::Source;
+use crate::pass::Pass;
 
 /// The code of a request whose client left before the response, as in nginx.
 pub(super) const CANCELED: u16 = 499;
@@ -71,6 +71,17 @@ struct Table {
     len: usize,
 }
 
+/// The requests for one verb and resource that were passed through for one cause, which is in no header and no metric.
+#[derive(Clone, Debug)]
+pub struct PassedTotal {
+    /// The label `resource`.
+    pub resource: Arc<str>,
+    /// The cause.
+    pub pass: Pass,
+    /// Their number since the start.
+    pub requests: u64,
+}
+
 /// The values of one verb, resource and source.
 #[derive(Debug)]
 pub(super) struct Series {
@@ -80,7 +91,7 @@ pub(super) struct Series {
     /// The requests by status code. Codes that HTTP does not define share the entry `None`.
     requests: Mutex<Vec<(Option<u16>, u64)>>,
     /// The passed requests by cause.
-    causes: Mutex<BTreeMap<Option<PassCause>, u64>>,
+    passes: Mutex<BTreeMap<Pass, u64>>,
     /// The successful watches from a mirror whose initial events came from the apiserver.
     listed_upstream: AtomicU64,
     bytes: AtomicU64,
@@ -150,9 +161,8 @@ impl RequestMetrics {
     pub(super) fn passed_totals(&self) -> Vec<PassedTotal> {
         let mut totals = Vec::new();
         for series in self.all() {
-            let Source::Passed(reason) = series.source else { continue };
-            for (&cause, &requests) in series.causes.lock().iter() {
-                totals.push(PassedTotal { resource: series.resource.clone(), reason, cause, requests });
+            for (&pass, &requests) in series.passes.lock().iter() {
+                totals.push(PassedTotal { resource: series.resource.clone(), pass, requests });
             }
         }
         totals
@@ -241,7 +251,7 @@ impl Table {
             resource: resource.into(),
             source,
             requests: Mutex::default(),
-            causes: Mutex::default(),
+            passes: Mutex::default(),
             listed_upstream: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
             durations: Histogram::new(BUCKETS),
@@ -261,10 +271,8 @@ impl Series {
         self.durations.observe(duration.as_secs_f64());
     }
 
-    pub(super) fn add_cause(&self, cause: Option<PassCause>) {
-        if let Source::Passed(_) = self.source {
-            *self.causes.lock().entry(cause).or_default() += 1;
-        }
+    pub(super) fn add_pass(&self, pass: Pass) {
+        *self.passes.lock().entry(pass).or_default() += 1;
     }
 
     pub(super) fn add_listed_upstream(&self) {

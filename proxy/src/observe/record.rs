@@ -14,7 +14,8 @@ use weir_core::request_info::RequestInfo;
 
 use crate::auth::certificate::CertificateUser;
 use crate::flow_control::identity_of;
-use crate::passthrough::{PassReason, PeerAddress, TRACE_PARENT};
+use crate::pass::{Pass, PassReason};
+use crate::passthrough::{PeerAddress, TRACE_PARENT};
 
 /// The length at which each text from a client is cut. An open watch keeps its record.
 pub(super) const MAX_TEXT_BYTES: usize = 256;
@@ -97,7 +98,7 @@ impl Source {
     pub fn label(self) -> &'static str {
         match self {
             Self::Mirror => "mirror",
-            Self::Passed(reason) => reason.reason(),
+            Self::Passed(reason) => reason.label(),
             Self::Canceled => "canceled",
         }
     }
@@ -108,7 +109,7 @@ impl Source {
     }
 
     pub(super) fn of<B>(response: &Response<B>) -> Self {
-        response.extensions().get().copied().map_or(Self::Mirror, Self::Passed)
+        response.extensions().get::<Pass>().map_or(Self::Mirror, |pass| Self::Passed(pass.reason()))
     }
 }
 

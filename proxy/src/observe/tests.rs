@@ -10,7 +10,7 @@ use tokio::time::advance;
 use super::metrics::MAX_SERIES;
 use super::record::MAX_TEXT_BYTES;
 use super::*;
-use crate::passthrough::PassReason;
+use crate::pass::Pass;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -38,16 +38,16 @@ fn parts(method: &str, uri: &str) -> Parts {
     Request::builder().method(method).uri(uri).body(()).unwrap().into_parts().0
 }
 
-fn response(code: u16, passed: Option<PassReason>) -> Response<()> {
+fn response(code: u16, passed: Option<Pass>) -> Response<()> {
     let mut response = Response::builder().status(code).body(()).unwrap();
-    if let Some(reason) = passed {
-        response.extensions_mut().insert(reason);
+    if let Some(pass) = passed {
+        response.extensions_mut().insert(pass);
     }
     response
 }
 
 fn pass(observer: &Observer, method: &str, uri: &str, code: u16) {
-    drop(observer.start(&parts(method, uri), None).respond(&response(code, Some(PassReason::NotARead))));
+    drop(observer.start(&parts(method, uri), None).respond(&response(code, Some(Pass::NotARead))));
 }
 
 fn scrape(observer: &Observer) -> String {
@@ -74,7 +74,7 @@ async fn a_list_is_timed_until_its_body_ends() {
     let (observer, recorder) = recorded();
     let pending = observer.start(&parts("GET", "/apis/apps/v1/deployments"), None);
     advance(SECOND).await;
-    let observation = pending.respond(&response(200, Some(PassReason::Lone)));
+    let observation = pending.respond(&response(200, Some(Pass::NoJsonMirror)));
     observation.add_bytes(700);
     advance(2 * SECOND).await;
     drop(observation);

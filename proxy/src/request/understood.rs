@@ -6,7 +6,7 @@ use http::header::ACCEPT;
 use http::request::Parts;
 
 use super::ReadRequest;
-use crate::passthrough::PassReason;
+use crate::pass::Pass;
 
 const QUERY_PARAMETERS: [&str; 14] = [
     "allowWatchBookmarks",
@@ -33,16 +33,16 @@ const IGNORED_MEDIA_PARAMETER: &str = "drop=metadata.managedFields";
 impl ReadRequest {
     /// Fails if upstream may know more about a read than weir does. A read with a shard selector never fails,
     /// because upstream may not know that.
-    pub fn require_understood(&self, parts: &Parts) -> Result<(), PassReason> {
+    pub fn require_understood(&self, parts: &Parts) -> Result<(), Pass> {
         if self.has_shard_selector() {
             return Ok(());
         }
         if !self.query.pairs().all(|(name, _)| QUERY_PARAMETERS.contains(&name)) {
-            return Err(PassReason::Options);
+            return Err(Pass::UnknownParameter);
         }
         let accept = parts.headers.get(ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
         if !accept.split(',').all(is_understood_clause) {
-            return Err(PassReason::Encoding);
+            return Err(Pass::Encoding);
         }
         Ok(())
     }

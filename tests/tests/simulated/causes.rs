@@ -2,7 +2,7 @@
 //! fault, with [`World::passed_for`].
 
 use weir_core::GroupVersionResource;
-use weir_proxy::PassCause;
+use weir_proxy::pass::{Pass, Refusal};
 use weir_sim::{Node, Op, ResourceInfo, Scope, User};
 
 use crate::authorization::until;
@@ -11,7 +11,7 @@ use crate::world::{BOB, Topology, WEIR, World};
 
 const MAPS: &str = "/api/v1/namespaces/team-1/configmaps";
 
-async fn assert_cause(world: &World, client: &Client, path: &str, cause: PassCause) {
+async fn assert_cause(world: &World, client: &Client, path: &str, cause: Pass) {
     let before = world.passed_for(cause);
     let response = client.open(path).await;
     assert_eq!(world.passed_for(cause), before + 1, "{cause:?} for {path}: {:?}", response.headers);
@@ -23,15 +23,15 @@ async fn the_request_itself_is_the_cause() {
     let admin = &world.client;
     let tables = admin.with_header("accept", "application/json;as=Table;g=meta.k8s.io;v=v1beta1");
     for (client, path, cause) in [
-        (admin, "/api/v1/events", PassCause::NeverMirrored),
-        (admin, "/api/v1/services", PassCause::NotNamed),
-        (admin, "/api/v1/pods?later=1", PassCause::UnknownParameter),
-        (admin, "/api/v1/nodes/node-0", PassCause::ConsistentGet),
-        (admin, MAPS, PassCause::DirectRead),
-        (&tables, MAPS, PassCause::Table),
-        (&admin.anonymous(), MAPS, PassCause::NoCredential),
-        (&admin.with_header("impersonate-user", "bob"), MAPS, PassCause::Impersonation),
-        (&admin.with_token(BOB), MAPS, PassCause::Denied),
+        (admin, "/api/v1/events", Pass::NeverMirrored),
+        (admin, "/api/v1/services", Pass::NotNamed),
+        (admin, "/api/v1/pods?later=1", Pass::UnknownParameter),
+        (admin, "/api/v1/nodes/node-0", Pass::ConsistentGet),
+        (admin, MAPS, Pass::DirectRead),
+        (&tables, MAPS, Pass::Table),
+        (&admin.anonymous(), MAPS, Pass::NoCredential),
+        (&admin.with_header("impersonate-user", "bob"), MAPS, Pass::Impersonation),
+        (&admin.with_token(BOB), MAPS, Pass::Denied),
     ] {
         assert_cause(&world, client, path, cause).await;
     }
@@ -41,10 +41,10 @@ async fn the_request_itself_is_the_cause() {
 async fn the_form_of_a_lone_request_is_its_cause() {
     let world = World::with(824, |settings| settings.mirrors = Vec::new()).await;
     for (accept, cause) in [
-        ("application/json", PassCause::NoJsonMirror),
-        ("application/vnd.kubernetes.protobuf", PassCause::NoProtobufMirror),
-        ("application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1", PassCause::NoMetadataMirror),
-        ("application/json;as=Table;g=meta.k8s.io;v=v1", PassCause::NoTableMirror),
+        ("application/json", Pass::NoJsonMirror),
+        ("application/vnd.kubernetes.protobuf", Pass::NoProtobufMirror),
+        ("application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1", Pass::NoMetadataMirror),
+        ("application/json;as=Table;g=meta.k8s.io;v=v1", Pass::NoTableMirror),
     ] {
         let client = world.client.with_header("accept", accept);
         assert_cause(&world, &client, "/api/v1/pods?resourceVersion=0", cause).await;
@@ -57,7 +57,7 @@ async fn a_short_timeout_is_not_blamed_on_the_proof_limit() {
     let maps = world.collection("configmaps");
     world.sim.instance(world.feed_instance(&maps).await).mute(maps.id);
     world.create("team-1", "unseen");
-    assert_cause(&world, &world.client, &format!("{MAPS}?timeout=2s"), PassCause::ShortTimeout).await;
+    assert_cause(&world, &world.client, &format!("{MAPS}?timeout=2s"), Pass::ShortTimeout).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -66,17 +66,31 @@ async fn the_refusal_of_the_mirror_is_the_cause() {
         let world =
             World::with(823, |settings| (settings.mirrors, settings.topology) = (Vec::new(), topology)).await;
         let client = &world.client;
-        assert_cause(&world, client, "/api/v1/secrets", PassCause::ExcludedByDefault).await;
-        assert_cause(&world, client, "/apis/later.weir.test/v1/things?watch=1", PassCause::Absent).await;
+        assert_cause(&world, client, "/api/v1/secrets", Pass::ExcludedByDefault).await;
+        assert_cause(
+            &world,
+            client,
+            "/apis/later.weir.test/v1/things?watch=1",
+            Pass::Refused(Refusal::Absent),
+        )
+        .await;
         aggregate_gauges(&world);
-        assert_cause(&world, client, "/apis/metering.weir.test/v1/gauges?watch=1", PassCause::Unsupported)
-            .await;
+        assert_cause(
+            &world,
+            client,
+            "/apis/metering.weir.test/v1/gauges?watch=1",
+            Pass::Refused(Refusal::Unsupported),
+        )
+        .await;
         world.sim.with_users(|users| users.set(WEIR, User::named("weir")));
         if topology == Topology::Nodes {
-            assert_cause(&world, client, "/api/v1/nodes?watch=1", PassCause::RefusedByNodes).await;
+            assert_cause(&world, client, "/api/v1/nodes?watch=1", Pass::Refused(Refusal::ByNodes)).await;
         } else {
-            assert_cause(&world, client, "/api/v1/nodes?watch=1", PassCause::StartFailed).await;
-            until(client, "/api/v1/nodes?limit=1", |_| world.passed_for(PassCause::Forbidden) > 0).await;
+            assert_cause(&world, client, "/api/v1/nodes?watch=1", Pass::Refused(Refusal::Transient)).await;
+            until(client, "/api/v1/nodes?limit=1", |_| {
+                world.passed_for(Pass::Refused(Refusal::Forbidden)) > 0
+            })
+            .await;
         }
     }
 }
@@ -89,7 +103,7 @@ async fn a_table_whose_mirror_cannot_start_is_not_passed_for_being_a_table() {
     .await;
     world.sim.with_users(|users| users.set(WEIR, User::named("weir")));
     let tables = world.client.with_header("accept", "application/json;as=Table;g=meta.k8s.io;v=v1");
-    assert_cause(&world, &tables, "/api/v1/pods?watch=1", PassCause::StartFailed).await;
+    assert_cause(&world, &tables, "/api/v1/pods?watch=1", Pass::TableRefused(Refusal::Transient)).await;
 }
 
 fn aggregate_gauges(world: &World) {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use weir_proxy::PassCause;
+use weir_proxy::pass::Pass;
 use weir_sim::{RequestLine, User};
 
 use crate::client::header;
@@ -29,7 +29,7 @@ async fn a_read_is_passed_while_its_review_hangs_and_a_watch_moves_once_it_is_al
         world.hold_reviews(true);
         let list = world.client.with_token("reader-0").get(LIST).await;
         assert_eq!((list.code, list.answered_by()), (200, NO_PERMIT));
-        assert!(world.passed_for(PassCause::SlowReview) > 0);
+        assert!(world.passed_for(Pass::SlowReview) > 0);
 
         let mut watch = world.client.with_token("reader-1").watch(&watch_path(&world)).await;
         assert_eq!(watch.answered_by(), NO_PERMIT);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use weir_core::ObjectKey;
-use weir_proxy::passthrough::PassReason;
+use weir_proxy::pass::Pass;
 
 use crate::world::World;
 
@@ -21,7 +21,7 @@ async fn a_get_waits_for_acknowledged_writes_unless_the_mirror_lacks_its_object(
     world.delete("team-0", "replaced");
     let written = world.create("team-0", "replaced");
     let missing = mirror.get_proved(&ObjectKey::new("team-0", "new")).await;
-    assert_eq!(missing.unwrap_err(), PassReason::NotFound);
+    assert_eq!(missing.unwrap_err(), Pass::NotFound);
     let key = ObjectKey::new("team-0", "replaced");
     let mut get = Box::pin(mirror.get_proved(&key));
     timeout(Duration::from_millis(100), &mut get).await.expect_err("the mirror has the old object");

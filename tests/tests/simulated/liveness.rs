@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use weir_proxy::PassCause;
+use weir_proxy::pass::Pass;
 use weir_shard_node::mirror_status::MirrorPhase;
 use weir_sim::{InstanceHandle, RequestFilter, Sim, User};
 
@@ -56,7 +56,7 @@ async fn assert_becomes_stale(world: &World, fault: impl Fn(&InstanceHandle)) {
     assert_status(world, MirrorPhase::Stale, 10..15);
     let list = world.client.get(MAPS).await;
     assert_eq!(list.answered_by(), "passed; freshness");
-    assert!(world.passed_for(PassCause::StaleMirror) > 0);
+    assert!(world.passed_for(Pass::StaleMirror) > 0);
     assert!(list.text().contains("\"missed\""));
     for query in ["", "&watch=1"] {
         world.client.get(&format!("{MAPS}{query}&{HALF}")).await.assert_status(429, "TooManyRequests");

@@ -1,7 +1,7 @@
 //! Tests of eviction at the memory limit in a proxy with local shards, and of its effect on clients. The tests
 //! trigger each check; the shard-node crate tests the periodic one.
 
-use weir_proxy::PassCause;
+use weir_proxy::pass::{Pass, Refusal};
 use weir_shard_node::memory::MemoryHolder;
 use weir_sim::RequestLine;
 
@@ -164,6 +164,6 @@ async fn a_mirror_that_fits_once_but_not_twice_comes_back_after_a_restart_of_the
         world
             .get_when_mirrored(&format!("/api/v1/namespaces/team-1/configmaps?resourceVersion={written}"))
             .await;
-        assert_eq!(world.passed_for(PassCause::TooLarge), 0, "{topology:?}");
+        assert_eq!(world.passed_for(Pass::Refused(Refusal::MemoryLimit)), 0, "{topology:?}");
     }
 }

@@ -1,6 +1,6 @@
 //! Requests that no mirror serves at the memory limit when nothing is left to evict.
 
-use weir_proxy::PassCause;
+use weir_proxy::pass::Pass;
 
 use crate::oracle::Selection;
 use crate::world::World;
@@ -18,7 +18,7 @@ async fn lists_are_passed_before_watches_are_rejected_and_open_watches_continue(
     world.exhaust_memory(None);
     let passed = world.client.get(&list).await;
     assert_eq!((passed.code, passed.answered_by()), (200, "passed; not mirrored"));
-    assert!(world.passed_for(PassCause::MemoryPressure) > 0);
+    assert!(world.passed_for(Pass::MemoryPressure) > 0);
     drop(world.client.watch(&watch).await.assert_mirrored());
     world.exhaust_memory(None);
     let refused = world.client.get(&watch).await;

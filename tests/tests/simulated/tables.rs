@@ -6,7 +6,7 @@ use serde_json::Value;
 use tokio::time::{Instant, interval};
 use weir_core::{GroupVersionResource, MirrorId};
 use weir_daemon::Retried;
-use weir_proxy::PassCause;
+use weir_proxy::pass::Pass;
 use weir_sim::{Effect, Fault, InstanceId, Node, Op, Preconditions, Release, RequestFilter, Rule, StoreKey};
 
 use crate::client::{Client, TIMEOUT};
@@ -77,7 +77,7 @@ async fn tables_with_an_unknown_column_are_passed_through() {
         client.watch("/api/v1/pods?watch=1&resourceVersion=0").await.answered_by(),
         "passed; encoding"
     );
-    assert_eq!(world.passed_for(PassCause::Table), 2);
+    assert_eq!(world.passed_for(Pass::Table), 2);
     let sharded = "/api/v1/pods?shardSelector=shardRange(object.metadata.uid,%270x0%27,%270x8%27)";
     assert_eq!(client.get(sharded).await.code, 406);
 }

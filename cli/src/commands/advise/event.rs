@@ -4,7 +4,7 @@ use http::Request;
 use weir_core::GroupResource;
 use weir_core::policy::{MirrorPolicy, is_never_mirrored};
 use weir_proxy::MAX_DIRECT_OBJECTS;
-use weir_proxy::passthrough::PassReason;
+use weir_proxy::pass::{Pass, PassReason};
 use weir_proxy::request::{ReadRequest, Target};
 
 /// The verbs of reads.
@@ -64,8 +64,8 @@ impl Event {
         let (parts, ()) = request.into_parts();
         match ReadRequest::parse(&parts) {
             Ok(read) => {
-                if let Err(reason) = read.require_understood(&parts) {
-                    return passed(reason);
+                if let Err(pass) = read.require_understood(&parts) {
+                    return passed(pass.reason());
                 }
                 let resource = read.resource.group_resource();
                 let in_fleet = self.pass_reason(&read);
@@ -74,8 +74,8 @@ impl Event {
                     [alone, in_fleet].map(|reason| route(&read, &resource, reason));
                 Some(Forecast { verb, resource: Some(resource), outcome, outcome_in_fleet })
             }
-            Err(PassReason::NotARead) => None,
-            Err(reason) => passed(reason),
+            Err(Pass::NotARead) => None,
+            Err(pass) => passed(pass.reason()),
         }
     }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use weir_core::GroupResource;
-use weir_proxy::passthrough::PassReason;
+use weir_proxy::pass::PassReason;
 
 use super::event::{Outcome, VERBS};
 use super::fleets::MAX_LISTS;
@@ -121,7 +121,7 @@ impl Report {
                 Outcome::Passed(reason) => Some(reason),
             };
             if let Some(reason) = reason {
-                *report.passed.entry(reason.reason()).or_default() += reads;
+                *report.passed.entry(reason.label()).or_default() += reads;
             }
             report.total.count(outcome, reads);
             users.entry(row.user.as_str()).or_default().count(outcome, reads);

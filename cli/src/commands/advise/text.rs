@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use weir_proxy::passthrough::PassReason;
+use weir_proxy::pass::PassReason;
 
 use super::report::{Client, Counts, Report};
 use super::tally::KUBELETS;
@@ -62,7 +62,7 @@ fn add_shares(lines: &mut Vec<String>, report: &Report) {
         lines.push("\n  PASSED\tREADS\tSHARE\tWHICH".to_owned());
     }
     for (reason, count) in passed {
-        let known = EXPLANATIONS.into_iter().find(|(known, _)| known.reason() == reason);
+        let known = EXPLANATIONS.into_iter().find(|(known, _)| known.label() == reason);
         let explanation = known.map_or("", |(_, explanation)| explanation);
         lines.push(format!("  {reason}\t{count}\t{}\t{explanation}", percent(count, reads)));
     }

@@ -180,7 +180,7 @@ async fn without_limits_nothing_is_refused() {
     let request = TestRequest::by("anybody", WATCH);
     assert_eq!(
         request.accepted_until_limited(&clients, |_| Outcome::RelayDenial(
-            None,
+            Pass::NoPermit,
             Box::new(Status::unauthorized())
         )),
         None

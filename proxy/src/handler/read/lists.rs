@@ -19,8 +19,7 @@ use crate::freshness::scope::ReadScope;
 use crate::freshness::{self, ProofFallback};
 use crate::handler::list::{ListOutcome, ListRequest, exact_revision};
 use crate::handler::verdict::Verdict;
-use crate::observe::passed::PassCause;
-use crate::passthrough::PassReason;
+use crate::pass::{Pass, PassReason};
 use crate::response::list::ListStream;
 use crate::shards::item::Transfer;
 
@@ -42,15 +41,15 @@ impl MirrorRead<'_> {
         }
         let is_sharded = scope.interest.shard.is_some();
         if !is_sharded && let Some(permit) = self.check_compaction(&intent).await {
-            return Ok(Verdict::admitted(PassReason::TooOld, permit));
+            return Ok(Verdict::admitted(Pass::TooOld, permit));
         }
         let verdict = tokio::select! {
             biased;
             verdict = self.list_from_mirror(scope, &intent, ProofFallback::Upstream) => verdict?,
-            () = self.until_hurried(&intent) => Verdict::free(PassReason::Freshness.because(PassCause::ShortTimeout)),
+            () = self.until_hurried(&intent) => Verdict::free(Pass::ShortTimeout),
         };
         let Verdict::Pass(pass, _) = verdict else { return Ok(verdict) };
-        let reason = pass.reason;
+        let reason = pass.reason();
         if matches!(reason, PassReason::TooOld | PassReason::Freshness)
             && self.proxy.needs_mirror(self.context).await
         {
@@ -116,21 +115,21 @@ impl MirrorRead<'_> {
         let representation = self.mirror.spec().id.representation;
         // Read the facts first: facts learned during the read belong to a later state.
         let Some(facts) = self.mirror.facts() else {
-            return Ok(Verdict::free(PassReason::Loading));
+            return Ok(Verdict::free(Pass::Loading));
         };
         if facts.lists_say_more && representation.has_columns() {
-            return Ok(Verdict::free(PassReason::Encoding.because(PassCause::Table)));
+            return Ok(Verdict::free(Pass::Table));
         }
         // Upstream may ignore a shard selector.
         if facts.lists_say_more && scope.interest.shard.is_none() {
-            return Ok(Verdict::free(PassReason::SaysMore));
+            return Ok(Verdict::free(Pass::UnknownListField));
         }
         let cache = self.gzip_segments().filter(|_| representation.is_repeatable() && !self.format.is_pretty);
         let is_long = intent.limit.is_none_or(|limit| limit.get() > SHORT_PAGE_OBJECTS);
         let transfer = if cache.is_some() && is_long { Transfer::Entries } else { Transfer::Objects };
         let (meta, items, proof) = match request.serve_with(intent, transfer, self.context.guard).await {
             ListOutcome::Answer(meta, items, proof) => (meta, items, proof),
-            ListOutcome::Pass(reason) => return Ok(Verdict::free(self.with_missing_shard(reason))),
+            ListOutcome::Pass(pass) => return Ok(Verdict::free(self.with_missing_shard(pass))),
             ListOutcome::Refuse(status) => return Err(status),
         };
         let clock = self.proxy.passthrough.clock();

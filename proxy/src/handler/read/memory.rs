@@ -15,8 +15,7 @@ use crate::flow_control::Rejection;
 use crate::flow_control::fallback::{FallbackPermit, ListSize};
 use crate::freshness::scope::ReadScope;
 use crate::handler::verdict::Verdict;
-use crate::observe::passed::PassCause;
-use crate::passthrough::PassReason;
+use crate::pass::Pass;
 
 impl MirrorRead<'_> {
     /// Resolves if the read gets a fallback permit, or runs out of time, while it waits for memory.
@@ -25,7 +24,7 @@ impl MirrorRead<'_> {
             self.context.guard.until_reserving().await;
             let permit = Box::pin(self.permit_after_grace(scope)).await;
             if self.context.guard.is_reserving() {
-                return Ok(Verdict::admitted(PassReason::Loading.because(PassCause::NoListMemory), permit?));
+                return Ok(Verdict::admitted(Pass::NoListMemory, permit?));
             }
         }
     }

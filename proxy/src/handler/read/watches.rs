@@ -22,8 +22,7 @@ use crate::handler::RequestContext;
 use crate::handler::verdict::Verdict;
 use crate::handler::watch::{WatchOutcome, WatchRequest};
 use crate::mirror::proofs::PROOF_TIMEOUT;
-use crate::observe::passed::PassCause;
-use crate::passthrough::PassReason;
+use crate::pass::Pass;
 use crate::response::body::{LongRunning, ProxyBody};
 use crate::response::{gzip, watch};
 use crate::shards::item::Transfer;
@@ -57,11 +56,11 @@ impl MirrorRead<'_> {
                 biased;
                 outcome = Box::pin(self.start_once_loaded(scope, &request)) => outcome?,
                 permit = Box::pin(self.proxy.permit_while_loading(self.context, &self.mirror.spec().id)) => {
-                    return Ok(Verdict::admitted(self.with_missing_shard(PassReason::Loading), permit?));
+                    return Ok(Verdict::admitted(self.with_missing_shard(Pass::Loading), permit?));
                 }
             };
         }
-        if matches!(outcome, WatchOutcome::Pass(PassReason::TooOld)) {
+        if matches!(outcome, WatchOutcome::Pass(Pass::TooOld)) {
             let grace = sleep(GAP_GRACE_PERIODS * self.proxy.grace);
             tokio::select! {
                 biased;
@@ -69,7 +68,7 @@ impl MirrorRead<'_> {
                     outcome = Box::pin(self.start(scope, &request)).await?;
                 },
                 Some(permit) = Box::pin(grace.then(|()| self.permit_below_floor())) => {
-                    return Ok(Verdict::admitted(PassReason::TooOld, permit));
+                    return Ok(Verdict::admitted(Pass::TooOld, permit));
                 }
             }
         }
@@ -90,20 +89,16 @@ impl MirrorRead<'_> {
             }
             WatchOutcome::Over => (ProxyBody::none(), None),
             WatchOutcome::Failed(status) => (watch::error(self.mirror.spec(), &status), None),
-            WatchOutcome::Pass(PassReason::TooOld) => {
+            WatchOutcome::Pass(Pass::TooOld) => {
                 if let Some(permit) = Box::pin(self.permit_below_floor()).await {
-                    return Verdict::admitted(PassReason::TooOld, permit);
+                    return Verdict::admitted(Pass::TooOld, permit);
                 }
                 let from = options.resource_version.parse().unwrap_or_default();
                 let floor = self.mirror.window().map(|window| window.floor).unwrap_or_default();
                 (watch::error(self.mirror.spec(), &Status::watch_too_old(from, floor)), None)
             }
-            // `has_unknown_columns` is the only source of this reason.
-            WatchOutcome::Pass(reason @ PassReason::Encoding) => {
-                return Verdict::free(reason.because(PassCause::Table));
-            }
-            WatchOutcome::Pass(reason) => {
-                return Verdict::declined(reason, self.context.request, ListSize::Small);
+            WatchOutcome::Pass(pass) => {
+                return Verdict::declined(pass, self.context.request, ListSize::Small);
             }
         };
         let shard = scope.interest.shard.as_ref().map(ToString::to_string);
@@ -155,7 +150,7 @@ impl MirrorRead<'_> {
     }
 
     fn is_reloading(&self, outcome: &WatchOutcome) -> bool {
-        matches!(outcome, WatchOutcome::Pass(PassReason::Loading)) && !self.mirror.has_ended()
+        matches!(outcome, WatchOutcome::Pass(Pass::Loading)) && !self.mirror.has_ended()
     }
 
     /// Starts a watch once its emptied mirror has reloaded. The caller sets the timeout.
@@ -184,7 +179,7 @@ impl MirrorRead<'_> {
             && self.mirror.spec().id.representation.is_repeatable();
         let transfer = if shares_segments { Transfer::Entries } else { Transfer::Objects };
         match request.start_with(ProofFallback::UpstreamIfSmall, transfer, self.context.guard).await? {
-            WatchOutcome::Pass(PassReason::Freshness) if self.can_continue_upstream_list() => {}
+            WatchOutcome::Pass(Pass::Freshness) if self.can_continue_upstream_list() => {}
             outcome => return Ok(outcome),
         }
         let list = ListIntent { at: ListAt::Latest(Freshness::Consistent), limit: None };
@@ -206,7 +201,7 @@ impl MirrorRead<'_> {
             (outcome @ WatchOutcome::Answer(..), _) => Ok(outcome),
             (_, Some(rejection)) => Err(rejection.into()),
             // Upstream has refused the list, as for a caller who may only watch.
-            (_, None) => Ok(WatchOutcome::Pass(PassReason::Freshness)),
+            (_, None) => Ok(WatchOutcome::Pass(Pass::Freshness)),
         }
     }
 

@@ -32,7 +32,8 @@ use tokio_rustls::TlsAcceptor;
 use weir_daemon::{Lifecycle, tls::ServerTls};
 use weir_upstream::{BoxError, Origin, RequestBody, TaskExecutor, Upstream, UpstreamOptions};
 
-use crate::passthrough::{ConnectionPermits, PassReason, Passthrough};
+use crate::pass::Pass;
+use crate::passthrough::{ConnectionPermits, Passthrough};
 
 /// A timeout that only a hung test reaches.
 const DEADLINE: Duration = Duration::from_secs(10);
@@ -235,7 +236,7 @@ pub(super) fn serve_with_permits(
                     let passthrough = passthrough.clone();
                     request.extensions_mut().insert(connection_permits.clone());
                     request.extensions_mut().insert(crate::passthrough::PeerAddress(peer.ip()));
-                    async move { Ok::<_, Infallible>(passthrough.forward(request, PassReason::NotMirrored).await) }
+                    async move { Ok::<_, Infallible>(passthrough.forward(request, Pass::NotMirrored).await) }
                 });
                 let stream = TokioIo::new(stream);
                 if &preface == b"PRI" {

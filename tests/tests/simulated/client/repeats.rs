@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 
 use weir_daemon::is_simulated;
 use weir_proxy::observe::Observer;
-use weir_proxy::passthrough::PassReason;
-use weir_proxy::{PassCause, PassedTotal};
+use weir_proxy::observe::PassedTotal;
+use weir_proxy::pass::Pass;
 
 /// The most repeats in one world.
 const MAX_REPEATS: usize = 50;
@@ -32,18 +32,21 @@ impl Repeats {
 
     /// The number of reads that weir has passed for slowness. In simulated time, nothing is slow by accident.
     pub(super) fn slow_passes(&self) -> u64 {
-        use PassCause::{DirectRead, MissingShard, SlowReview, StaleMirror};
         if is_simulated() {
             return 0;
         }
         let is_slow = |total: &&PassedTotal| {
             matches!(
-                (total.reason, total.cause),
-                (PassReason::Freshness | PassReason::Loading, None)
-                    | (_, Some(SlowReview | DirectRead | StaleMirror | MissingShard))
+                total.pass,
+                Pass::Freshness
+                    | Pass::Loading
+                    | Pass::SlowReview
+                    | Pass::DirectRead
+                    | Pass::StaleMirror
+                    | Pass::MissingShard
             )
         };
-        PassedTotal::all(&self.observer).iter().filter(is_slow).map(|total| total.requests).sum()
+        self.observer.passed_totals().iter().filter(is_slow).map(|total| total.requests).sum()
     }
 
     /// Prints and counts a repeat.

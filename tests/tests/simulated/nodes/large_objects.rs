@@ -1,7 +1,7 @@
 //! Lists of large objects are exact however little memory they may reserve, and outlast a pause of their shard.
 
 use futures_util::future::join_all;
-use weir_proxy::PassCause;
+use weir_proxy::pass::Pass;
 
 use crate::world::{Settings, World};
 
@@ -49,7 +49,7 @@ async fn a_list_in_flight_waits_for_a_shard_whose_nodes_pause() {
     let resume = async {
         let new_list = world.client.get("/api/v1/pods?resourceVersion=0").await;
         assert_eq!(new_list.answered_by(), "passed; mirror is loading");
-        assert!(world.passed_for(PassCause::MissingShard) > 0);
+        assert!(world.passed_for(Pass::MissingShard) > 0);
         drop(hanging);
     };
     let (list, ()) = tokio::join!(list.buffer(), resume);
@@ -66,7 +66,7 @@ async fn a_list_behind_a_frozen_reader_is_passed_unless_it_needs_the_mirror() {
     );
     let plain = async {
         let list = world.client.open(MAPS).await;
-        assert_eq!((list.code, world.passed_for(PassCause::NoListMemory)), (200, 1));
+        assert_eq!((list.code, world.passed_for(Pass::NoListMemory)), (200, 1));
         drop(informer);
         frozen.disconnect();
     };

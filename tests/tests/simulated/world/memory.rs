@@ -6,8 +6,8 @@ use std::time::Duration;
 use prometheus_client::registry::Registry;
 use tokio::time::Instant;
 use weir_daemon::memory_pressure::MemoryPressure;
-use weir_proxy::PassCause;
 use weir_proxy::mirror::registry::Mirrors;
+use weir_proxy::pass::{Pass, Refusal};
 use weir_shard_node::memory::{MemoryHolder, MemoryLimiter, MemoryLimits, MemoryMetrics};
 use weir_shard_node::shard::cell::ShardCell;
 use weir_sim::{Fault, InstanceId, Node, Op, RequestFilter};
@@ -174,7 +174,7 @@ impl World {
         assert_eq!(watch.answered_by(), "passed; not mirrored");
         let list = self.client.get(&maps.path("resourceVersion=0")).await;
         assert_eq!((list.code, list.answered_by()), (200, "passed; not mirrored"));
-        assert!(self.passed_for(PassCause::TooLarge) > 0);
+        assert!(self.passed_for(Pass::Refused(Refusal::MemoryLimit)) > 0);
         self.sync_informers("passed; not mirrored").await;
         self.assert_large_informers_take_turns().await;
         self.client.get("/api/v1/pods?resourceVersion=0").await.assert_mirrored();

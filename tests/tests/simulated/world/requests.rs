@@ -1,7 +1,7 @@
 //! Queries on upstream's request log. weir's own requests name their purpose in the User-Agent;
 //! passed-through ones keep the client's.
 
-use weir_proxy::{PassCause, PassedTotal};
+use weir_proxy::pass::Pass;
 use weir_sim::RequestLine;
 
 use super::World;
@@ -79,10 +79,11 @@ impl World {
     }
 
     /// The number of requests that were passed through for this cause.
-    pub(crate) fn passed_for(&self, cause: PassCause) -> u64 {
-        PassedTotal::all(&self.observer)
+    pub(crate) fn passed_for(&self, cause: Pass) -> u64 {
+        self.observer
+            .passed_totals()
             .iter()
-            .filter(|total| total.cause == Some(cause))
+            .filter(|total| total.pass == cause)
             .map(|total| total.requests)
             .sum()
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use http::StatusCode;
 use weir_core::policy::MirrorPolicy;
 use weir_core::{GroupResource, GroupVersionResource};
-use weir_proxy::passthrough::PassReason;
+use weir_proxy::pass::PassReason;
 
 use super::Process;
 use super::release::Release;
@@ -60,7 +60,7 @@ fn unmirrored<'a>(servers: &[&'a StatusReport], release: Option<&Release>) -> BT
             None => row
                 .passed_because
                 .iter()
-                .any(|passed| passed.reason.as_str() == PassReason::NotMirrored.reason()),
+                .any(|passed| passed.reason.as_str() == PassReason::NotMirrored.label()),
         }
     };
     let served = rows().filter(|row| row.hits > 0).map(|row| row.resource.as_str()).collect();
