@@ -96,11 +96,6 @@ impl Interest {
         self.fields.iter().any(|term| matches!(term.target, FieldTarget::Field(_)))
     }
 
-    /// The first of [`Self::exact_fields`], for a lookup in a field index.
-    pub fn exact_field(&self) -> Option<(usize, &Arc<str>)> {
-        self.exact_fields().next()
-    }
-
     /// The field index and required value of each equality term on a selectable field.
     pub fn exact_fields(&self) -> impl Iterator<Item = (usize, &Arc<str>)> {
         self.fields.iter().filter_map(|term| match term.target {

@@ -214,13 +214,8 @@ impl Authorizer {
     }
 
     /// Authorizes a request locally, from the cache or by an access review. Only an explicit allow yields a
-    /// permit.
-    pub async fn authorize(&self, parts: &Parts, info: &RequestInfo) -> Result<Permit, NoPermit> {
-        self.authorize_or_notify(parts, info, &SlowReview::never()).await
-    }
-
-    /// Like [`Self::authorize`]. Notifies `slow` once a review has been under way for long.
-    pub(crate) async fn authorize_or_notify(
+    /// permit. Notifies `slow` once a review has been under way for long.
+    pub(crate) async fn authorize(
         &self,
         parts: &Parts,
         info: &RequestInfo,
@@ -307,11 +302,6 @@ impl Authorizer {
     /// The caller's whole key stands for its token, which is too long to hash again.
     fn decision_key(&self, CallerKey(caller): CallerKey, info: &RequestInfo) -> DecisionKey {
         self.decisions.key(&(caller, ResourceAttributes::of(info)))
-    }
-
-    /// Whether the caller has a watch grant, and so is known to be authenticated.
-    pub fn has_watch_grant(&self, parts: &Parts) -> bool {
-        Caller::of(parts).is_ok_and(|caller| self.grants.has(self.decisions.caller_key(&caller)))
     }
 
     /// Reauthorizes a permit for as long as its response goes on. If the caller got a 401 after the permit

@@ -46,7 +46,7 @@ pub(crate) struct FlowControl {
 
 impl FlowControl {
     pub(crate) fn new(fallback_watches: usize, direct_reads: u32) -> Self {
-        let fallback = FallbackLimiter::with_watches(fallback_watches);
+        let fallback = FallbackLimiter::new(fallback_watches);
         Self {
             clients: ClientLimiter::default(),
             memory: MemoryPressure::default(),

@@ -40,13 +40,6 @@ use crate::mirror::feed::Probe;
 use crate::mirror::proofs::{Proof, ProofOutcome};
 use crate::pass::Pass;
 
-/// The type of the `ahead` field of list and watch requests.
-pub mod prefetch {
-    /// Has no effect: a proof starts once its read is authorized.
-    #[derive(Debug, Default)]
-    pub struct PrefetchedProof(());
-}
-
 /// The outcome when a shard has no content in the read's history.
 const LOADING: NotFresh = NotFresh::Pass(Pass::Loading);
 /// The timeout for reaching a revision, equal to kube-apiserver's.
@@ -89,9 +82,10 @@ pub struct Fresh {
 
 /// A state that is fresh enough, with the history in which it has to be read.
 #[derive(Debug)]
-pub(crate) struct Proved {
+pub struct Proved {
     pub(crate) epoch: Arc<Epoch>,
-    pub(crate) fresh: Fresh,
+    /// The state.
+    pub fresh: Fresh,
 }
 
 impl Fresh {
@@ -106,17 +100,7 @@ impl Fresh {
 }
 
 /// Waits until the mirror satisfies `freshness` for `scope`, and records the outcome in the proof metrics.
-pub async fn wait_until_fresh(
-    mirror: &Mirror,
-    scope: &Scope,
-    freshness: Freshness,
-    fallback: ProofFallback,
-) -> Result<Fresh, NotFresh> {
-    Ok(prove(mirror, scope, freshness, fallback).await?.fresh)
-}
-
-/// Like [`wait_until_fresh`], with the state's history.
-pub(crate) async fn prove(
+pub async fn prove(
     mirror: &Mirror,
     scope: &Scope,
     freshness: Freshness,
@@ -204,13 +188,8 @@ async fn prove_revision(
     Err(NotFresh::Refuse(Box::new(Status::too_large_resource_version(wanted, current))))
 }
 
-/// Waits up to 3 s, like upstream, for the mirror to reach `wanted`. On timeout, passes the request through
-/// if upstream is known to have reached it, and otherwise returns upstream's 504.
-pub async fn wait_for_revision(mirror: &Mirror, wanted: ResourceVersion) -> Result<(), NotFresh> {
-    prove_exact(mirror, wanted).await.map(drop)
-}
-
-/// Like [`wait_for_revision`], but returns the state at exactly that revision.
+/// Waits up to 3 s, like upstream, for the mirror to reach `wanted`, and returns the state at exactly that revision. On
+/// timeout, passes the request through if upstream is known to have reached it, and otherwise returns upstream's 504.
 pub(crate) async fn prove_exact(mirror: &Mirror, wanted: ResourceVersion) -> Result<Proved, NotFresh> {
     let epoch = mirror.epoch().ok_or(LOADING)?;
     if epoch.newest() < Some(wanted) {

@@ -16,7 +16,6 @@ pub mod list;
 mod loading;
 pub(crate) mod options;
 pub(crate) mod outcome;
-mod proved_get;
 mod read;
 mod reader;
 mod route;
@@ -149,18 +148,11 @@ impl Proxy {
         &self.flow_control.clients
     }
 
-    /// Handles a request: identifies its client, tries to serve it, and otherwise passes it through.
-    pub async fn handle(&self, request: Request<Incoming>) -> Response<ProxyBody> {
-        self.handle_observed(request).await.0
-    }
-
-    /// Like [`Self::handle`]. Also returns the request's observation, which the body has to hold.
+    /// Handles a request: identifies its client, tries to serve it, and otherwise passes it through. The body has to hold
+    /// the returned observation.
     ///
     /// This future is moved several times, so rare paths are boxed, here and in the functions it calls.
-    pub(crate) async fn handle_observed(
-        &self,
-        request: Request<Incoming>,
-    ) -> (Response<ProxyBody>, Observation) {
+    pub(crate) async fn handle(&self, request: Request<Incoming>) -> (Response<ProxyBody>, Observation) {
         let (mut parts, body) = request.into_parts();
         let authenticated = certificate::identify(&mut parts);
         let credential = Credential::of(&parts);
@@ -293,7 +285,7 @@ impl Proxy {
         let slow_review = SlowReview::after(self.review_wait);
         let authorized = tokio::select! {
             biased;
-            authorized = self.authorizer.authorize_or_notify(parts, &request.info, &slow_review) => authorized,
+            authorized = self.authorizer.authorize(parts, &request.info, &slow_review) => authorized,
             outcome = self.fall_back_when(&slow_review, context) => return Ok(outcome),
         };
         let permit = match authorized {

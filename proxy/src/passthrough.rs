@@ -128,15 +128,7 @@ impl Passthrough {
 
     /// Forwards a request and returns upstream's response, or an error Status. The error has Retry-After only
     /// if repeating the request is safe.
-    pub async fn forward(&self, request: Request<Incoming>, pass: Pass) -> Response<PassedBody> {
-        self.forward_boxed(request.map(boxed_body), pass).await
-    }
-
-    pub(crate) async fn forward_boxed(
-        &self,
-        request: Request<RequestBody>,
-        pass: Pass,
-    ) -> Response<PassedBody> {
+    pub(crate) async fn forward(&self, request: Request<RequestBody>, pass: Pass) -> Response<PassedBody> {
         let encoding = refusal::encoding(&request);
         let refusal = self.validate(&request);
         let (parts, body) = request.into_parts();
@@ -152,7 +144,7 @@ impl Passthrough {
 
     /// Like [`Self::forward`], for a get or list. Buffers the first MiB and retries if the response fails
     /// before that, because a mirror would have served the read despite a broken connection.
-    pub(crate) async fn forward_boxed_read(
+    pub(crate) async fn forward_read(
         &self,
         request: Request<RequestBody>,
         pass: Pass,
@@ -161,7 +153,7 @@ impl Passthrough {
         let refusal = self.validate(&request);
         let (parts, body) = request.into_parts();
         if !body.is_end_stream() || asks_for_upgrade(&parts) {
-            return self.forward_boxed(Request::from_parts(parts, body), pass).await;
+            return self.forward(Request::from_parts(parts, body), pass).await;
         }
         let result = match refusal {
             Some(status) => Err(status),

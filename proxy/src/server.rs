@@ -423,7 +423,7 @@ impl ConnectionContext {
             return (response, None);
         }
         let request = Request::from_parts(parts, body);
-        let handler = async move { self.proxy.handle_observed(request).await };
+        let handler = async move { self.proxy.handle(request).await };
         let (response, observation) = self.client.run_handler(handler.boxed()).await;
         (response, Some(observation))
     }

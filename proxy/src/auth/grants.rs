@@ -203,11 +203,6 @@ impl WatchGrants {
         WatchGrant { grants: self.clone(), key, id, revoked, is_revoked: false }
     }
 
-    /// Whether the caller has a grant.
-    pub(super) fn has(&self, caller: CallerKey) -> bool {
-        self.state.lock().callers.contains_key(&caller)
-    }
-
     /// Whether an RBAC change may have revoked this access, and upstream has not confirmed it since.
     pub(super) fn is_affected_by_change(&self, key: DecisionKey) -> bool {
         self.state.lock().reviews.get(&key).is_some_and(|shared| shared.is_affected_by_change)

@@ -111,7 +111,7 @@ fn watch_pods() -> RequestInfo {
 
 async fn authorize(authorizer: &Authorizer) -> Result<Permit, NoPermit> {
     let request = Request::builder().header("authorization", "Bearer bob").body(()).unwrap();
-    authorizer.authorize(&request.into_parts().0, &watch_pods()).await
+    authorizer.authorize(&request.into_parts().0, &watch_pods(), &SlowReview::never()).await
 }
 
 async fn revoked(grant: &mut WatchGrant) {
@@ -220,12 +220,16 @@ async fn the_grace_of_an_outage_ends_with_the_token_or_a_revocation_that_weir_ha
         let (server, authorizer) = Apiserver::start(&lifecycle).await;
         let request = Request::builder().header("authorization", bound_token::test_header(exp, ""));
         let (parts, ()) = request.body(()).unwrap().into_parts();
-        let permit = authorizer.authorize(&parts, &watch_pods()).await.unwrap();
+        let permit = authorizer.authorize(&parts, &watch_pods(), &SlowReview::never()).await.unwrap();
         let mut grant = authorizer.watch_grant(&permit, &watch_pods());
         change(&authorizer);
         server.script.send_replace(Script::Respond(503, "no healthy upstream"));
         let expected = (name != "another pod").then_some(NoPermit::Unasked);
-        assert_eq!(authorizer.authorize(&parts, &watch_pods()).await.err(), expected, "{name}");
+        assert_eq!(
+            authorizer.authorize(&parts, &watch_pods(), &SlowReview::never()).await.err(),
+            expected,
+            "{name}"
+        );
         if name == "another pod" || name.contains("401") {
             authorizer
                 .end_watches_without_grace(authorizer.decisions.caller_key(&permit.caller), &permit.caller);
@@ -246,7 +250,7 @@ async fn pods_are_followed_for_as_long_as_a_token_that_is_bound_to_one_is_review
     assert!(!authorizer.local.take_pods_used(), "an opaque token");
     let request = Request::builder().header("authorization", bound_token::test_header(u64::MAX, ""));
     let (parts, ()) = request.body(()).unwrap().into_parts();
-    let permit = authorizer.authorize(&parts, &watch_pods()).await.unwrap();
+    let permit = authorizer.authorize(&parts, &watch_pods(), &SlowReview::never()).await.unwrap();
     let _grant = authorizer.watch_grant(&permit, &watch_pods());
     assert!(authorizer.local.take_pods_used(), "a new request");
     lifecycle.spawn("rechecks", Rechecks::new(authorizer.clone(), NonZeroU32::new(1_000).unwrap()).run());

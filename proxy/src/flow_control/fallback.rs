@@ -40,8 +40,6 @@ const MAX_LARGE_LISTS: usize = 1;
 /// Concurrent single-object lists, limited separately. Upstream serves one like a get, but may wait up to 100
 /// ms for a progress notification from storage.
 const MAX_OBJECT_READS: usize = 256;
-/// The concurrent watches of a limiter that is created without a number. A proxy always gives one.
-const MAX_WATCHES: usize = 50;
 /// The default for the concurrent watches, at which only the limit on open watches bounds them. A watch that resumes
 /// costs upstream what it did without weir.
 pub(crate) const DEFAULT_FALLBACK_WATCHES: usize = 100_000;
@@ -134,13 +132,8 @@ impl FallbackPermit {
 }
 
 impl FallbackLimiter {
-    /// Creates a limiter with all permits free.
-    pub fn new() -> Self {
-        Self::with_watches(MAX_WATCHES)
-    }
-
-    /// Like [`Self::new`], for so many open watches.
-    pub(crate) fn with_watches(watches: usize) -> Self {
+    /// Creates a limiter with all permits free, for so many open watches.
+    pub(crate) fn new(watches: usize) -> Self {
         let share = |permits: usize| permits - permits / RESERVED_FRACTION;
         let limits = |permits| ConcurrencyLimits::total(permits).per_client(share(permits));
         let pool = |permits: usize, hold_time| {
@@ -161,7 +154,7 @@ impl FallbackLimiter {
 
     /// A limiter with permits of its own for so many watches, which learns the same sizes.
     pub(crate) fn beside(&self, watches: usize) -> Self {
-        Self { known_sizes: self.known_sizes.clone(), ..Self::with_watches(watches) }
+        Self { known_sizes: self.known_sizes.clone(), ..Self::new(watches) }
     }
 
     /// Takes a permit for a list or get. An identified client may hold seven eighths of each pool.
@@ -248,12 +241,6 @@ impl FallbackLimiter {
     }
 }
 
-impl Default for FallbackLimiter {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
 fn rejection(refusal: Refusal) -> Rejection {
     Rejection::FallbackFull(refusal.retry_after)
 }
@@ -267,6 +254,8 @@ mod tests {
 
     use super::*;
 
+    const MAX_WATCHES: usize = 50;
+
     pub(super) fn refused(result: Result<FallbackPermit, Rejection>) -> u32 {
         Status::from(result.expect_err("no permit is free"))
             .retry_after_seconds()
@@ -275,7 +264,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn admits_up_to_the_limit_and_reuses_released_permits() {
-        let limiter = FallbackLimiter::new();
+        let limiter = FallbackLimiter::new(MAX_WATCHES);
         let mut permits: Vec<_> =
             (0..MAX_LISTS).map(|_| limiter.list(ListSize::Small, None).unwrap()).collect();
         assert_eq!(refused(limiter.list(ListSize::Small, None)), 1);
@@ -289,7 +278,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn large_lists_are_admitted_one_at_a_time() {
-        let limiter = FallbackLimiter::new();
+        let limiter = FallbackLimiter::new(MAX_WATCHES);
         let large = limiter.list(ListSize::Large, None).unwrap();
         assert_eq!(refused(limiter.list(ListSize::Large, None)), 1);
         let small: Vec<_> = (1..MAX_LISTS).map(|_| limiter.list(ListSize::Small, None).unwrap()).collect();
@@ -303,7 +292,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn one_client_gets_seven_eighths_of_each_pool_and_at_least_one_permit() {
-        let limiter = FallbackLimiter::new();
+        let limiter = FallbackLimiter::new(MAX_WATCHES);
         let (greedy, other) = (Some(1), Some(2));
         let mut lists: Vec<_> = (0..).map_while(|_| limiter.list(ListSize::Small, greedy).ok()).collect();
         let watches: Vec<_> = (0..).map_while(|_| limiter.watch(greedy).ok()).collect();
@@ -324,7 +313,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn queued_lists_go_one_at_a_time_once_a_response_was_large() {
         for (bytes, expected) in [(LARGE_RESPONSE_BYTES - 1, 7), (LARGE_RESPONSE_BYTES, 1)] {
-            let limiter = FallbackLimiter::new();
+            let limiter = FallbackLimiter::new(MAX_WATCHES);
             let list = async |_| {
                 let _permit =
                     limiter.wait_for_list(ListSize::Small, ListKey(1), &RequestGuard::unlimited()).await;
@@ -354,7 +343,7 @@ mod tests {
 
     #[test]
     fn the_queue_and_the_brief_watches_are_bounded() {
-        let limiter = FallbackLimiter::with_watches(DEFAULT_FALLBACK_WATCHES);
+        let limiter = FallbackLimiter::new(DEFAULT_FALLBACK_WATCHES);
         let queued: Vec<_> =
             (0..25_000).filter_map(|client| limiter.admit_to_queue(Some(client)).ok()).collect();
         let watches: Vec<_> = (0..25_000).filter_map(|client| limiter.brief_watch(Some(client))).collect();
@@ -364,7 +353,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn informers_of_a_whole_resource_go_one_at_a_time_until_it_is_known_to_be_small() {
         for (bytes, turns) in [(LARGE_RESPONSE_BYTES - 1, 3), (LARGE_RESPONSE_BYTES, 15)] {
-            let limiter = FallbackLimiter::new();
+            let limiter = FallbackLimiter::new(MAX_WATCHES);
             let started = tokio::time::Instant::now();
             let informer = async |_| {
                 let _permit =
@@ -380,7 +369,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn retry_after_grows_with_earlier_rejections() {
-        let limiter = FallbackLimiter::new();
+        let limiter = FallbackLimiter::new(MAX_WATCHES);
         let _permits: Vec<_> = (0..MAX_LISTS).map(|_| limiter.list(ListSize::Small, None).unwrap()).collect();
         let delays: Vec<_> = (0..400).map(|_| refused(limiter.list(ListSize::Small, None))).collect();
         assert!(delays.is_sorted());
@@ -395,7 +384,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn longer_hold_times_increase_retry_after() {
-        let limiter = FallbackLimiter::new();
+        let limiter = FallbackLimiter::new(MAX_WATCHES);
         for _ in 0..40 {
             let permit = limiter.list(ListSize::Small, None).unwrap();
             tokio::time::advance(Duration::from_secs(16)).await;

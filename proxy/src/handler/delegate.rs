@@ -78,8 +78,8 @@ impl Proxy {
         let request = Request::from_parts(parts, body);
         // A fallback read should be as reliable as one served from the mirror.
         let response = match list.is_some() {
-            true => self.passthrough.forward_boxed_read(request, pass).await,
-            false => self.passthrough.forward_boxed(request, pass).await,
+            true => self.passthrough.forward_read(request, pass).await,
+            false => self.passthrough.forward(request, pass).await,
         };
         let (mut parts, body) = response.into_parts();
         if is_long_running && parts.status.is_success() {
@@ -130,7 +130,7 @@ impl Proxy {
         }
         // A tunnel would open before its response could be replaced.
         parts.headers.remove(UPGRADE);
-        let response = self.passthrough.forward_boxed(Request::from_parts(parts, body), pass).await;
+        let response = self.passthrough.forward(Request::from_parts(parts, body), pass).await;
         if response.status().is_client_error() {
             response.map(|body| ProxyBody::Passed(Box::new((body, None))))
         } else {

@@ -47,7 +47,6 @@ use crate::drain::Drain;
 use crate::flow_control::RequestGuard;
 use crate::flow_control::fallback::{FallbackLimiter, FallbackPermit, InitialEventsPermit, ListKey};
 use crate::freshness::ProofFallback;
-use crate::freshness::prefetch::PrefetchedProof;
 use crate::freshness::scope::resolve_scope;
 use crate::mirror::registry::{MirrorState, Mirrors};
 use crate::mirror::{Mirror, UsageGuard};
@@ -55,6 +54,7 @@ use crate::passthrough::PassedBody;
 use crate::request::{ReadRequest, Target};
 use crate::response::body::{BodyGuards, ProxyBody};
 use crate::response::watch;
+use crate::shards::item::Transfer;
 
 /// The bounds of the delay between two attempts to move a watch. An attempt may cost a revision probe.
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(250);
@@ -240,15 +240,13 @@ impl Handover {
             return None;
         }
         self.guard.register_interest(&self.parts, &self.request.resource, &interest).ok()?;
-        let ahead = PrefetchedProof::default();
-        let request = WatchRequest {
-            mirror: &mirror,
-            interest: &interest,
-            options: &options,
-            ahead: &ahead,
-            drain: &self.drain,
-        };
-        let mut plan = match request.start(ProofFallback::Nobody).await.ok()? {
+        let request =
+            WatchRequest { mirror: &mirror, interest: &interest, options: &options, drain: &self.drain };
+        let mut plan = match request
+            .start(ProofFallback::Nobody, Transfer::Objects, &RequestGuard::unlimited())
+            .await
+            .ok()?
+        {
             WatchOutcome::Answer(plan, _) => plan,
             // The revision may be from before a restore.
             WatchOutcome::Failed(status) => return Some(watch::error(mirror.spec(), &status)),

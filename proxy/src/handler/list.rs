@@ -16,7 +16,6 @@ use weir_core::{ObjectKey, ResourceVersion, Status};
 
 use super::buffers::{open_reserved, reserve_page};
 use crate::flow_control::RequestGuard;
-use crate::freshness::prefetch::PrefetchedProof;
 use crate::freshness::{self, NotFresh, ProofFallback, Proved};
 use crate::mirror::Mirror;
 use crate::mirror::proofs::Proof;
@@ -51,8 +50,6 @@ pub struct ListRequest<'a> {
     pub namespace: Option<&'a str>,
     /// Whether the list can match more than one object.
     pub reach: ListScope,
-    /// Has no effect.
-    pub ahead: &'a PrefetchedProof,
     /// The fallback if the mirror cannot prove freshness in time.
     pub otherwise: ProofFallback,
 }
@@ -94,11 +91,7 @@ impl From<NotFresh> for ListOutcome {
 
 impl ListRequest<'_> {
     /// Serves the list.
-    pub async fn serve(&self, intent: &ListIntent) -> ListOutcome {
-        self.serve_with(intent, Transfer::Objects, &RequestGuard::unlimited()).await
-    }
-
-    pub(super) async fn serve_with(
+    pub(super) async fn serve(
         &self,
         intent: &ListIntent,
         transfer: Transfer,

@@ -114,13 +114,9 @@ impl MirrorRead<'_> {
     }
 
     async fn get(&self, key: &ObjectKey) -> Result<Verdict, Status> {
-        let (object, proof) = match GetIntent::of(&self.context.request.query) {
-            GetIntent::Point(Freshness::Consistent) => {
-                (Box::pin(self.mirror.get_proved(key)).await, Some(Proof::Revision))
-            }
-            intent => (get::get(&self.mirror, key, intent).await, None),
-        };
-        match object {
+        let intent = GetIntent::of(&self.context.request.query);
+        let proof = (intent == GetIntent::Point(Freshness::Consistent)).then_some(Proof::Revision);
+        match get::get(&self.mirror, key, intent).await {
             Ok(object) => {
                 let body = list::object(self.mirror.spec(), &object, self.format);
                 let (body, is_compressed) = self.compress(body).await;

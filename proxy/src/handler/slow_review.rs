@@ -130,7 +130,7 @@ mod tests {
             load_timeout: Duration::from_secs(10),
         };
         for is_seen in [true, false] {
-            let limiter = FallbackLimiter::new();
+            let limiter = FallbackLimiter::new(50);
             limiter.record_size(ListKey::of(&request), LARGE_RESPONSE_BYTES);
             let in_flight = limiter.list(ListSize::Large, None).unwrap();
             // A client gets a reservation when it is rejected again after its Retry-After.

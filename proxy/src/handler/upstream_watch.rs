@@ -215,7 +215,7 @@ mod tests {
     async fn a_fallback_watch_lasts_as_long_as_upstream_keeps_it() {
         let body = StreamBody::new(futures_util::stream::pending::<Result<Frame<Bytes>, BoxError>>());
         let framing = Framing::Lines { is_at_boundary: true };
-        let permit = FallbackLimiter::new().watch(None).ok();
+        let permit = FallbackLimiter::new(50).watch(None).ok();
         let mut watch = UpstreamWatch::new(body, Pass::Loading, framing, Drain::new().deadline(), permit);
         tokio::time::timeout(Duration::from_secs(3_600), watch.next()).await.unwrap_err();
     }

@@ -13,7 +13,6 @@ use super::buffers::open_reserved;
 use crate::drain::Drain;
 use crate::flow_control::RequestGuard;
 use crate::flow_control::fallback::FallbackPermit;
-use crate::freshness::prefetch::PrefetchedProof;
 use crate::freshness::upstream_list::UpstreamListSource;
 use crate::freshness::{self, Fresh, NotFresh, ProofFallback, Proved};
 use crate::hub::follow::HubFollower;
@@ -49,19 +48,13 @@ pub struct WatchRequest<'a> {
     pub interest: &'a Arc<Interest>,
     /// The request's options.
     pub options: &'a ListOptions,
-    /// Has no effect.
-    pub ahead: &'a PrefetchedProof,
     /// Ends the watch at shutdown.
     pub drain: &'a Drain,
 }
 
 impl WatchRequest<'_> {
-    /// Starts the watch. `fallback` is the fallback if the mirror cannot prove freshness in time.
-    pub async fn start(&self, fallback: ProofFallback) -> Result<WatchOutcome, Status> {
-        self.start_with(fallback, Transfer::Objects, &RequestGuard::unlimited()).await
-    }
-
-    pub(super) async fn start_with(
+    /// Starts the watch. `fallback` applies if the mirror cannot prove freshness in time.
+    pub(super) async fn start(
         &self,
         fallback: ProofFallback,
         transfer: Transfer,

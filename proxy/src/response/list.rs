@@ -90,17 +90,6 @@ enum ListBodyError {
     LengthMismatch,
 }
 
-/// Builds the response body for a list.
-pub fn list_body(
-    spec: &MirrorSpec,
-    facts: &MirrorFacts,
-    meta: &ListMeta,
-    items: ListItems,
-    format: ResponseFormat,
-) -> ProxyBody {
-    ListStream::new(spec, facts, meta, items, format, &ServerClock::default()).body()
-}
-
 /// Builds the response body for one object.
 pub fn object(spec: &MirrorSpec, object: &Object, format: ResponseFormat) -> ProxyBody {
     let mut segments = match format.representation.format() {

@@ -74,14 +74,9 @@ struct WatchStream {
     segments: Option<Box<SharedSegments>>,
 }
 
-/// Builds the response body for a watch.
-pub fn watch(plan: WatchPlan) -> ProxyBody {
-    WatchStream::new(plan, None).body()
-}
-
-/// Like [`watch`], but charges initial events to the client. With a `cache`, the chunks are the blocks of a
-/// [`member`](super::gzip::member).
-pub(crate) fn client_watch(
+/// Builds the response body for a watch, and charges its initial events to the client. With a `cache`, the chunks are
+/// the blocks of a [`member`](super::gzip::member).
+pub(crate) fn watch(
     plan: WatchPlan,
     guard: &RequestGuard,
     cache: Option<MirrorSegments>,

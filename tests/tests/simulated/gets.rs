@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use weir_core::ObjectKey;
+use weir_core::options::{Freshness, GetIntent};
+use weir_proxy::handler::get::get;
 use weir_proxy::pass::Pass;
 
 use crate::world::World;
@@ -20,10 +22,11 @@ async fn a_get_waits_for_acknowledged_writes_unless_the_mirror_lacks_its_object(
     world.create("team-0", "new");
     world.delete("team-0", "replaced");
     let written = world.create("team-0", "replaced");
-    let missing = mirror.get_proved(&ObjectKey::new("team-0", "new")).await;
+    let consistent = GetIntent::Point(Freshness::Consistent);
+    let missing = get(&mirror, &ObjectKey::new("team-0", "new"), consistent).await;
     assert_eq!(missing.unwrap_err(), Pass::NotFound);
     let key = ObjectKey::new("team-0", "replaced");
-    let mut get = Box::pin(mirror.get_proved(&key));
+    let mut get = Box::pin(get(&mirror, &key, consistent));
     timeout(Duration::from_millis(100), &mut get).await.expect_err("the mirror has the old object");
     instance.catch_up();
     assert_eq!(get.await.unwrap().rv(), written);

@@ -4,7 +4,7 @@ use futures_util::FutureExt;
 use weir_core::interest::Scope;
 use weir_core::options::Freshness;
 use weir_core::{History, ObjectKey};
-use weir_proxy::freshness::{ProofFallback, is_reached_upstream, wait_until_fresh};
+use weir_proxy::freshness::{ProofFallback, is_reached_upstream, prove};
 
 use crate::restores::delay_comparisons;
 use crate::world::World;
@@ -27,8 +27,7 @@ async fn events_of_a_restored_cluster_do_not_complete_a_proof_by_revision() {
     let probed = world.touch_node();
     delay_comparisons(&world);
     let scope = Scope { namespace: Some("team-0".into()), name: None };
-    let mut proof =
-        Box::pin(wait_until_fresh(&mirror, &scope, Freshness::Consistent, ProofFallback::Upstream));
+    let mut proof = Box::pin(prove(&mirror, &scope, Freshness::Consistent, ProofFallback::Upstream));
     assert!(proof.as_mut().now_or_never().is_none());
     // This probe is answered with the proof's, or after it.
     assert_eq!(mirror.feed().newest(false).await, Some(probed));

@@ -111,9 +111,9 @@ impl Authorizer {
     /// Authorizes a read again in the background, so that [`Self::authorize_from_memory`] finds the decision.
     pub(crate) fn authorize_again(&self, parts: &Parts, info: &RequestInfo) {
         let (this, parts, info) = (self.clone(), parts.clone(), info.clone());
-        self.upstream
-            .lifecycle()
-            .spawn_until_shutdown("review", async move { this.authorize(&parts, &info).await });
+        self.upstream.lifecycle().spawn_until_shutdown("review", async move {
+            this.authorize(&parts, &info, &SlowReview::never()).await
+        });
     }
 
     /// Whether weir has verified the caller's certificate, or upstream has accepted its token.

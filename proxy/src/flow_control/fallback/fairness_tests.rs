@@ -30,7 +30,7 @@ struct Contention {
 impl Contention {
     /// The number of patient clients that have had no permit by the end of `length`.
     async fn starved_after(&self, length: Duration) -> usize {
-        let limiter = FallbackLimiter::new();
+        let limiter = FallbackLimiter::new(50);
         let end = Instant::now() + length;
         let mut permits: Vec<(Instant, FallbackPermit)> = Vec::new();
         let mut retries: BTreeMap<u64, Instant> =
@@ -82,7 +82,7 @@ async fn clients_that_obey_retry_after_get_a_permit_despite_greedy_ones() {
 
 #[tokio::test(start_paused = true)]
 async fn a_client_that_does_not_retry_reserves_nothing() {
-    let limiter = FallbackLimiter::new();
+    let limiter = FallbackLimiter::new(50);
     let first = LARGE_LIST(&limiter, 1).unwrap();
     LARGE_LIST(&limiter, 2).unwrap_err();
     drop(first);
@@ -91,7 +91,7 @@ async fn a_client_that_does_not_retry_reserves_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn a_reservation_ends_soon_after_its_client_stops_retrying() {
-    let limiter = FallbackLimiter::new();
+    let limiter = FallbackLimiter::new(50);
     let first = LARGE_LIST(&limiter, 1).unwrap();
     LARGE_LIST(&limiter, 2).unwrap_err();
     advance(SECOND).await;

@@ -57,7 +57,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_client_that_stops_reading_loses_the_permit_and_a_slow_upstream_does_not() {
-        let (limiter, lifecycle) = (FallbackLimiter::new(), Lifecycle::new());
+        let (limiter, lifecycle) = (FallbackLimiter::new(50), Lifecycle::new());
         let permit = InitialEventsPermit::new(limiter.list(ListSize::Large, None).unwrap(), &lifecycle);
         let mut is_free = Vec::new();
         for _ in 0..3 {

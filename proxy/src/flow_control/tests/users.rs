@@ -52,7 +52,7 @@ async fn watches_count_towards_a_user_who_becomes_known_after_their_admission() 
 
 #[tokio::test(start_paused = true)]
 async fn a_clients_queued_and_direct_lists_share_its_seven_eighths() {
-    let (clients, fallback) = (ClientLimiter::new(LIMITS), FallbackLimiter::new());
+    let (clients, fallback) = (ClientLimiter::new(LIMITS), FallbackLimiter::new(50));
     let request = member("fleet", 0, LIST);
     let guard = request.guard(&clients);
     let wait = || fallback.wait_for_list(ListSize::Small, ListKey::of(&request.1), &guard);
@@ -62,7 +62,7 @@ async fn a_clients_queued_and_direct_lists_share_its_seven_eighths() {
 
 #[tokio::test(start_paused = true)]
 async fn a_fleets_queued_lists_do_not_delay_another_user() {
-    let (clients, fallback) = (ClientLimiter::new(LIMITS), FallbackLimiter::new());
+    let (clients, fallback) = (ClientLimiter::new(LIMITS), FallbackLimiter::new(50));
     let wait = |user: &str, number| {
         // As on a cold start, the user becomes known after the admission.
         let request = TestRequest::by(&format!("{user}-{number}"), LIST);

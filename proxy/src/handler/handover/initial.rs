@@ -56,7 +56,7 @@ mod tests {
     #[tokio::test]
     async fn a_burst_extends_unmarked_initial_events_and_a_trickle_does_not() {
         let start = Instant::now();
-        let list = FallbackLimiter::new().list(ListSize::Large, None).unwrap();
+        let list = FallbackLimiter::new(50).list(ListSize::Large, None).unwrap();
         let mut permit = InitialPermit::new(InitialEventsPermit::new(list, &Lifecycle::new()), false, start);
         permit.on_sent(1_000, start + QUIET_TIME / 2);
         assert_eq!(permit.quiet_at, Some(start + QUIET_TIME));

@@ -14,7 +14,6 @@ use weir_core::{RequestTarget, Status};
 
 use super::MirrorRead;
 use crate::flow_control::fallback::{FallbackPermit, ListSize};
-use crate::freshness::prefetch::PrefetchedProof;
 use crate::freshness::scope::ReadScope;
 use crate::freshness::{self, ProofFallback};
 use crate::handler::list::{ListOutcome, ListRequest, exact_revision};
@@ -109,7 +108,6 @@ impl MirrorRead<'_> {
             interest: scope.interest.clone(),
             namespace: scope.namespace.as_deref(),
             reach: scope.reach,
-            ahead: &PrefetchedProof::default(),
             otherwise: fallback,
         };
         let representation = self.mirror.spec().id.representation;
@@ -127,7 +125,7 @@ impl MirrorRead<'_> {
         let cache = self.gzip_segments().filter(|_| representation.is_repeatable() && !self.format.is_pretty);
         let is_long = intent.limit.is_none_or(|limit| limit.get() > SHORT_PAGE_OBJECTS);
         let transfer = if cache.is_some() && is_long { Transfer::Entries } else { Transfer::Objects };
-        let (meta, items, proof) = match request.serve_with(intent, transfer, self.context.guard).await {
+        let (meta, items, proof) = match request.serve(intent, transfer, self.context.guard).await {
             ListOutcome::Answer(meta, items, proof) => (meta, items, proof),
             ListOutcome::Pass(pass) => return Ok(Verdict::free(self.with_missing_shard(pass))),
             ListOutcome::Refuse(status) => return Err(status),

@@ -15,7 +15,6 @@ use weir_core::selector::FieldSelector;
 use super::MirrorRead;
 use crate::flow_control::fallback::{FallbackPermit, ListSize};
 use crate::freshness::ProofFallback;
-use crate::freshness::prefetch::PrefetchedProof;
 use crate::freshness::scope::ReadScope;
 use crate::freshness::upstream_list::UpstreamListSource;
 use crate::handler::RequestContext;
@@ -40,13 +39,7 @@ impl MirrorRead<'_> {
         let RequestContext { parts, request, guard, .. } = self.context;
         let interest = &scope.interest;
         guard.register_interest(parts, &request.resource, interest)?;
-        let request = WatchRequest {
-            mirror: &self.mirror,
-            interest,
-            options,
-            ahead: &PrefetchedProof::default(),
-            drain: &self.proxy.drain,
-        };
+        let request = WatchRequest { mirror: &self.mirror, interest, options, drain: &self.proxy.drain };
         let mut outcome = match self.start_directly(scope, &request).await {
             Some(outcome) => outcome,
             None => self.start(scope, &request).await?,
@@ -85,7 +78,7 @@ impl MirrorRead<'_> {
                 let cache =
                     self.gzip_segments().filter(|_| options.streams_list() && plan.is_streamed_list());
                 is_compressed = cache.is_some();
-                (watch::client_watch(*plan, guard, cache, parts.extensions.get().copied()), proof)
+                (watch::watch(*plan, guard, cache, parts.extensions.get().copied()), proof)
             }
             WatchOutcome::Over => (ProxyBody::none(), None),
             WatchOutcome::Failed(status) => (watch::error(self.mirror.spec(), &status), None),
@@ -178,7 +171,7 @@ impl MirrorRead<'_> {
             && gzip::is_accepted(&self.context.parts.headers)
             && self.mirror.spec().id.representation.is_repeatable();
         let transfer = if shares_segments { Transfer::Entries } else { Transfer::Objects };
-        match request.start_with(ProofFallback::UpstreamIfSmall, transfer, self.context.guard).await? {
+        match request.start(ProofFallback::UpstreamIfSmall, transfer, self.context.guard).await? {
             WatchOutcome::Pass(Pass::Freshness) if self.can_continue_upstream_list() => {}
             outcome => return Ok(outcome),
         }
@@ -197,7 +190,7 @@ impl MirrorRead<'_> {
             }
             Err(rejection) => Some(rejection),
         };
-        match (request.start_with(ProofFallback::Nobody, transfer, self.context.guard).await?, rejection) {
+        match (request.start(ProofFallback::Nobody, transfer, self.context.guard).await?, rejection) {
             (outcome @ WatchOutcome::Answer(..), _) => Ok(outcome),
             (_, Some(rejection)) => Err(rejection.into()),
             // Upstream has refused the list, as for a caller who may only watch.
@@ -210,7 +203,7 @@ impl MirrorRead<'_> {
     async fn keep_proving(&self, request: &WatchRequest<'_>, transfer: Transfer) -> WatchOutcome {
         loop {
             sleep(PROOF_TIMEOUT).await;
-            let started = request.start_with(ProofFallback::Nobody, transfer, self.context.guard).await;
+            let started = request.start(ProofFallback::Nobody, transfer, self.context.guard).await;
             if let Ok(outcome @ WatchOutcome::Answer(..)) = started {
                 return outcome;
             }

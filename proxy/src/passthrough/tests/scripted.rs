@@ -33,7 +33,7 @@ use weir_daemon::{Lifecycle, tls::ServerTls};
 use weir_upstream::{BoxError, Origin, RequestBody, TaskExecutor, Upstream, UpstreamOptions};
 
 use crate::pass::Pass;
-use crate::passthrough::{ConnectionPermits, Passthrough};
+use crate::passthrough::{ConnectionPermits, Passthrough, boxed_body};
 
 /// A timeout that only a hung test reaches.
 const DEADLINE: Duration = Duration::from_secs(10);
@@ -236,7 +236,11 @@ pub(super) fn serve_with_permits(
                     let passthrough = passthrough.clone();
                     request.extensions_mut().insert(connection_permits.clone());
                     request.extensions_mut().insert(crate::passthrough::PeerAddress(peer.ip()));
-                    async move { Ok::<_, Infallible>(passthrough.forward(request, Pass::NotMirrored).await) }
+                    async move {
+                        Ok::<_, Infallible>(
+                            passthrough.forward(request.map(boxed_body), Pass::NotMirrored).await,
+                        )
+                    }
                 });
                 let stream = TokioIo::new(stream);
                 if &preface == b"PRI" {

@@ -65,7 +65,7 @@ async fn a_list_declares_its_length_before_its_items() {
 }
 
 fn list_of(spec: &MirrorSpec, facts: &MirrorFacts, meta: &ListMeta, objects: Vec<Arc<Object>>) -> ProxyBody {
-    list_body(spec, facts, meta, ListItems::Page(objects), PROTOBUF)
+    ListStream::new(spec, facts, meta, ListItems::Page(objects), PROTOBUF, &ServerClock::default()).body()
 }
 
 /// The expected bytes are kube-apiserver's, for a page and for an empty pod list.

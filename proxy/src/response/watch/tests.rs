@@ -255,7 +255,11 @@ async fn the_final_drain_deadline_ends_initial_events_without_a_bookmark() {
     fixture.drain.begin(LENGTH);
     tokio::time::sleep(LENGTH.mul_f64(0.96)).await;
     assert_eq!(next(&mut initial).await, None);
-    let body = watch(fixture.watch(WatchKind::State).await.plan).collect().await.unwrap().to_bytes();
+    let body = watch(fixture.watch(WatchKind::State).await.plan, &RequestGuard::unlimited(), None, None)
+        .collect()
+        .await
+        .unwrap()
+        .to_bytes();
     assert!(body.is_empty(), "a new watch ends immediately");
 }
 
@@ -323,7 +327,7 @@ async fn initial_events_are_sent_before_the_whole_snapshot_is_read() {
     /// An upper bound on one batch plus one chunk of read-ahead from the shard.
     const MAX_READ_AHEAD: usize = 1_024 + 512;
     let fixture = Fixture::of(OBJECTS).await;
-    let mut body = watch(fixture.watch(WatchKind::State).await.plan);
+    let mut body = watch(fixture.watch(WatchKind::State).await.plan, &RequestGuard::unlimited(), None, None);
     let mut sent = events_of(body.frame().await);
     assert!((1..MAX_READ_AHEAD).contains(&sent), "{sent}");
     fixture.list(ListId(2), OBJECTS + 1).await;
