@@ -20,7 +20,7 @@ use weir_proxy::drain::Drain;
 use weir_proxy::metrics::{MirrorMetrics, ReplicaMetrics};
 use weir_proxy::mirror::local_replicas::LocalReplicaOptions;
 use weir_proxy::mirror::registry::{Backing, Mirrors};
-use weir_proxy::observe::Observer;
+use weir_proxy::observe::{AccessLog, Observer};
 use weir_proxy::passthrough::Passthrough;
 use weir_proxy::server::Server;
 use weir_proxy::{MirrorOptions, ProxyOptions};
@@ -252,8 +252,11 @@ fn client_tls(
 
 /// Builds the observer of requests, with the sinks that the options ask for.
 fn observer(process: &Process, listen: &ListenArguments, authorizer: &Authorizer) -> Observer {
-    let sinks = process.monitor.iter().flat_map(|monitor| monitor.request_sinks()).collect();
-    let observer = if listen.access_log { Observer::with_access_log(sinks) } else { Observer::new(sinks) };
+    let mut sinks: Vec<_> = process.monitor.iter().flat_map(|monitor| monitor.request_sinks()).collect();
+    if listen.access_log {
+        sinks.push(Arc::new(AccessLog));
+    }
+    let observer = Observer::new(sinks);
     observer.add_resources(names::built_in_resources());
     if let Some(monitor) = &process.monitor {
         monitor.attach_handler(observer.clone(), authorizer.clone());

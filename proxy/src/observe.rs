@@ -27,7 +27,6 @@ use weir_core::GroupResource;
 use weir_core::request_info::RequestInfo;
 
 pub use self::access_log::AccessLog;
-use self::access_log::LogDetails;
 pub use self::metrics::{PassedTotal, RequestTotal};
 use self::metrics::{RequestKind, RequestMetrics, Series};
 pub use self::record::{RequestRecord, RequestSink, Source, Stage};
@@ -40,7 +39,6 @@ pub struct Observer(Arc<Shared>);
 #[derive(Default)]
 struct Shared {
     metrics: RequestMetrics,
-    has_access_log: bool,
     sinks: Vec<Arc<dyn RequestSink>>,
     /// The long-running responses that are open, by address. The connection and stream limits bound them.
     open: Mutex<FnvHashMap<usize, Arc<Exchange>>>,
@@ -53,9 +51,8 @@ pub struct PendingRequest<'a> {
     started: Instant,
     /// `None` once the request has been counted.
     kind: Option<RequestKind>,
-    /// `None` if there is neither a sink nor an access log.
+    /// `None` if there is no sink.
     record: Option<Box<RequestRecord>>,
-    details: Option<Box<LogDetails>>,
 }
 
 /// A response that is being sent. Dropping it ends the request.
@@ -72,7 +69,6 @@ pub struct Observation {
 struct Exchange {
     series: Arc<Series>,
     record: Option<Box<RequestRecord>>,
-    details: Option<Box<LogDetails>>,
     sent: AtomicU64,
     /// The part of `sent` that has been reported; `None` once the request has finished. Sinks are called under
     /// this lock, so that they see a request's stages in order.
@@ -91,11 +87,6 @@ impl Observer {
     /// Creates an observer that also reports each request to `sinks`.
     pub fn new(sinks: Vec<Arc<dyn RequestSink>>) -> Self {
         Self(Arc::new(Shared { sinks, ..Shared::default() }))
-    }
-
-    /// Creates an observer that writes the access log with all its fields, and reports to `sinks`.
-    pub fn with_access_log(sinks: Vec<Arc<dyn RequestSink>>) -> Self {
-        Self(Arc::new(Shared { sinks, has_access_log: true, ..Shared::default() }))
     }
 
     /// Registers the request metrics.
@@ -145,10 +136,8 @@ impl Observer {
         let parsed = if info.is_none() { record::parse(parts) } else { None };
         let info = info.or(parsed.as_ref());
         let kind = RequestKind::of(&parts.method, info);
-        let details = self.0.has_access_log.then(|| Box::new(LogDetails::of(parts)));
-        let record =
-            (details.is_some() || !self.0.sinks.is_empty()).then(|| Box::new(RequestRecord::of(parts, info)));
-        PendingRequest { observer: self, started, kind: Some(kind), record, details }
+        let record = (!self.0.sinks.is_empty()).then(|| Box::new(RequestRecord::of(parts, info)));
+        PendingRequest { observer: self, started, kind: Some(kind), record }
     }
 
     /// Reports the bytes that open watches and logs have sent since the last call. It takes time in proportion
@@ -190,9 +179,6 @@ impl Observer {
         *reported = (!matches!(stage, Stage::Finished { .. })).then_some(sent);
         exchange.series.add_bytes(sent - before);
         let Some(record) = &exchange.record else { return };
-        if let Some(details) = &exchange.details {
-            details.log(record, stage);
-        }
         for sink in &self.0.sinks {
             sink.record(record, stage, sent - before);
         }
@@ -217,8 +203,8 @@ impl PendingRequest<'_> {
     /// Counts the request. The result has to live as long as the response's body.
     pub fn respond<B>(mut self, response: &Response<B>) -> Observation {
         let kind = self.kind.take().expect("only this function and drop take it");
-        if let Some(details) = &mut self.details {
-            details.add_response(response);
+        if let Some(record) = &mut self.record {
+            record.add_response(response);
         }
         let observation = self.open(&kind, Source::of(response), Some(response.status()));
         if let Some(pass) = response.extensions().get() {
@@ -243,13 +229,8 @@ impl PendingRequest<'_> {
             record.code = status.map_or(metrics::CANCELED, |status| status.as_u16());
             record.is_long_running = is_long_running;
         }
-        let exchange = Arc::new(Exchange {
-            series,
-            record,
-            details: self.details.take(),
-            sent: AtomicU64::new(0),
-            reported: Mutex::new(Some(0)),
-        });
+        let exchange =
+            Arc::new(Exchange { series, record, sent: AtomicU64::new(0), reported: Mutex::new(Some(0)) });
         if is_long_running {
             exchange.series.add_duration(started.elapsed());
             observer.report(&exchange, Stage::Opened);

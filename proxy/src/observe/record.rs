@@ -12,6 +12,7 @@ use weir_core::bearer_token;
 use weir_core::query::Query;
 use weir_core::request_info::RequestInfo;
 
+use crate::audit::context::AUDIT_ID;
 use crate::auth::certificate::CertificateUser;
 use crate::flow_control::identity_of;
 use crate::pass::{Pass, PassReason};
@@ -83,10 +84,16 @@ pub struct RequestRecord {
     pub field_selector: Box<str>,
     /// Its `shardSelector`.
     pub shard_selector: Box<str>,
+    /// The parameter `resourceVersion`.
+    pub resource_version: Box<str>,
+    /// The `Audit-ID` of the response, or else of the request.
+    pub audit_id: Box<str>,
     /// The trace ID of a well-formed `traceparent` header.
     pub trace_id: Option<Box<str>>,
     /// The origin of the response.
     pub source: Source,
+    /// The [cause](Pass::cause) of a passed request.
+    pub cause: Option<&'static str>,
     /// The status code; 499 if the client left first.
     pub code: u16,
     /// Whether [`Stage::Opened`] precedes [`Stage::Finished`].
@@ -118,7 +125,7 @@ impl RequestRecord {
     pub(super) fn of(parts: &Parts, info: Option<&RequestInfo>) -> Self {
         let header = |name| parts.headers.get(name).map_or(&[][..], HeaderValue::as_bytes);
         let text = |text: Option<&str>| cut(text.unwrap_or_default().as_bytes());
-        let query = parts.uri.query().filter(|query| query.contains("shardSelector")).map(Query::parse);
+        let query = Query::parse(parts.uri.query().unwrap_or_default());
         Self {
             client: identity_of(parts).credential,
             has_credential: bearer_token(header(AUTHORIZATION)).is_some()
@@ -129,10 +136,19 @@ impl RequestRecord {
             namespace: text(info.map(|info| info.namespace.as_str())),
             label_selector: text(info.and_then(|info| info.label_selector.as_deref())),
             field_selector: text(info.and_then(|info| info.field_selector.as_deref())),
-            shard_selector: text(query.as_ref().and_then(|query| query.get("shardSelector"))),
+            shard_selector: text(query.get("shardSelector")),
+            resource_version: text(query.get("resourceVersion")),
+            audit_id: cut(header(AUDIT_ID)),
             trace_id: trace_id(header(TRACE_PARENT)),
             ..Self::default()
         }
+    }
+
+    pub(super) fn add_response<B>(&mut self, response: &Response<B>) {
+        if let Some(id) = response.headers().get(AUDIT_ID) {
+            self.audit_id = cut(id.as_bytes());
+        }
+        self.cause = response.extensions().get().copied().and_then(Pass::cause);
     }
 }
 
