@@ -15,15 +15,16 @@ use weir_proxy::audit::file::LogFile;
 use weir_proxy::audit::webhook::Webhook;
 use weir_proxy::audit::{Audit, Sink};
 use weir_proxy::auth::audit_policy::AuditPolicy;
-use weir_proxy::auth::{Authorizer, PodReader, RbacReader, RecheckLimits, Rechecks};
+use weir_proxy::auth::{Authorizer, AuthorizerOptions, PodReader, RbacReader, RecheckLimits, Rechecks};
 use weir_proxy::drain::Drain;
+use weir_proxy::handler::Proxy;
 use weir_proxy::metrics::{MirrorMetrics, ReplicaMetrics};
 use weir_proxy::mirror::local_replicas::LocalReplicaOptions;
 use weir_proxy::mirror::registry::{Backing, Mirrors};
 use weir_proxy::observe::{AccessLog, Observer};
 use weir_proxy::passthrough::Passthrough;
-use weir_proxy::server::Server;
-use weir_proxy::{MirrorOptions, ProxyOptions};
+use weir_proxy::server::{Server, ServerOptions};
+use weir_proxy::{MirrorOptions, ProxyOptions, ProxyParts};
 use weir_shard_node::feed::freshness::tick::TickNamespace;
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
 
@@ -77,7 +78,6 @@ pub(crate) async fn serve_clients(
     // After the mirrors, which have waited for the apiserver.
     let audited = resolver.audited(&listen.audit.audit).await?;
     listen.audit.warn_of_unaudited(&policy, &audited);
-    let passthrough = Passthrough::new(upstream.clone(), lifecycle.clone());
     let ClientDrain { drain, .. } =
         process.clients.get_or_init(|| ClientDrain { drain: Drain::new(), duration: listen.drain });
     let audit = Audit::new(audited.clone(), audit_sinks);
@@ -85,13 +85,18 @@ pub(crate) async fn serve_clients(
     // After the last usage error, so that no connection warning precedes its message.
     crate::version_check::spawn(&upstream, lifecycle);
     let authorizer = start_authorizer(process, listen, &upstream, &mirrors, audited);
-    let observer = observer(process, listen, &authorizer);
-    let proxy =
-        proxy_options(listen).build(mirrors, authorizer, passthrough, drain.clone()).with_observer(observer);
-    let proxy = proxy.with_resource_names(Arc::new(PrefixNames::new(upstream.clone(), lifecycle.clone())));
-    let proxy =
-        Arc::new(proxy.with_memory_pressure(memory_pressure).with_client_limits(limiter).with_audit(audit));
-    let server = with_limits(Server::new(proxy, lifecycle.clone()), listen);
+    let parts = ProxyParts {
+        observer: observer(process, listen, &authorizer),
+        passthrough: Passthrough::new(upstream.clone(), lifecycle.clone(), drain.clone()),
+        resource_names: Some(Arc::new(PrefixNames::new(upstream.clone(), lifecycle.clone()))),
+        clients: limiter,
+        mirrors,
+        authorizer,
+        memory_pressure,
+        audit,
+    };
+    let proxy = Arc::new(Proxy::new(parts, proxy_options(listen)));
+    let server = Server::new(proxy, lifecycle.clone(), server_options(listen));
     process.metrics.with_registry(|registry| server.register(registry));
     if process.monitor.is_some() {
         let checks = server.follow_serving(upstream.clone(), port.tls().cloned(), process.readiness.clone());
@@ -104,12 +109,11 @@ pub(crate) async fn serve_clients(
     Ok(address)
 }
 
-fn with_limits(server: Server, listen: &ListenArguments) -> Server {
-    let server =
-        server.with_connection_limits(listen.limits.connection_limits(listen.tls.connection_limits()));
-    match listen.limits.goaway_chance {
-        Some(chance) => server.with_goaway_chance(chance),
-        None => server.with_default_goaway(),
+fn server_options(listen: &ListenArguments) -> ServerOptions {
+    ServerOptions {
+        limits: listen.limits.connection_limits(listen.tls.connection_limits()),
+        goaway_chance: listen.limits.goaway_chance,
+        ..ServerOptions::default()
     }
 }
 
@@ -159,13 +163,11 @@ fn new_mirrors(
         proof_timeout: listen.proof_limit,
         max_event_delay: listen.limits.max_event_delay,
         memory_limit: memory::effective_limit(listen.common.memory_limit),
+        local_replicas: replicas,
         ..MirrorOptions::default()
     };
-    let mut mirrors = options.build(upstream.clone(), process.lifecycle.clone(), backing.clone());
-    if let Some(replicas) = replicas {
-        mirrors = mirrors.with_local_replicas(replicas);
-    }
-    let mirrors = Arc::new(mirrors);
+    let mirrors =
+        Arc::new(Mirrors::new(upstream.clone(), process.lifecycle.clone(), backing.clone(), options));
     if let Backing::Nodes(_) = backing {
         let metrics = Box::new(ReplicaMetrics(mirrors.clone()));
         process.metrics.with_registry(|registry| registry.register_collector(metrics));
@@ -298,15 +300,21 @@ fn start_authorizer(
     mirrors: &Arc<Mirrors>,
     audited: AuditPolicy,
 ) -> Authorizer {
-    let limits = RecheckLimits { unanswered: listen.authorization.recheck_limit, ..RecheckLimits::default() };
-    let authorizer = Authorizer::new(upstream.clone())
-        .with_recheck_limits(limits)
-        .with_recheck_interval(listen.authorization.recheck_interval)
-        .with_upstream_authorizers(listen.authorization.upstream_authorizers);
-    // Only an audit event needs the reason that a review gives.
-    let authorizer = if listen.audit.has_sink() { authorizer.with_audit_policy(audited) } else { authorizer };
+    let arguments = &listen.authorization;
+    let options = AuthorizerOptions {
+        upstream_authorizers: arguments.upstream_authorizers,
+        rechecks: RecheckLimits {
+            interval: arguments.recheck_interval,
+            unanswered: arguments.recheck_limit,
+            ..RecheckLimits::default()
+        },
+        // Only an audit event needs the reason that a review gives.
+        audit_policy: listen.audit.has_sink().then_some(audited),
+        ..AuthorizerOptions::default()
+    };
+    let authorizer = Authorizer::new(upstream.clone(), options);
     process.metrics.with_registry(|registry| authorizer.register(registry));
-    let rechecks = Rechecks::new(authorizer.clone(), listen.authorization.recheck_rate).run();
+    let rechecks = Rechecks::new(authorizer.clone(), arguments.recheck_rate).run();
     let rbac =
         RbacReader::new(upstream.clone(), authorizer.clone(), &std::env::var("HOSTNAME").unwrap_or_default())
             .run();

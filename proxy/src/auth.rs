@@ -41,7 +41,6 @@ mod tasks;
 mod tests;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::FutureExt;
 use http::request::Parts;
@@ -51,8 +50,7 @@ use tracing::debug;
 use weir_core::request_info::RequestInfo;
 use weir_upstream::{ClientIdentity, Upstream};
 
-use crate::auth::audit_policy::AuditPolicy;
-
+use self::audit_policy::AuditPolicy;
 use self::caller::Caller;
 pub use self::chain::{InvalidUpstreamAuthorizers, UpstreamAuthorizers};
 use self::decisions::{CallerKey, DecisionCache, DecisionKey, DecisionSource, ReviewOutcome, Verdict};
@@ -117,6 +115,20 @@ pub enum NoPermit {
     Crowded,
 }
 
+/// The settings of an [`Authorizer`].
+#[derive(Debug, Default)]
+pub struct AuthorizerOptions {
+    /// The authorizers that weir may evaluate itself. It does so only while an [`RbacReader`] runs, and [`Rechecks`]
+    /// sends the cross-checks.
+    pub upstream_authorizers: UpstreamAuthorizers,
+    /// The lifetimes of cached decisions.
+    pub decisions: DecisionLimits,
+    /// The timing of the reauthorization of watches.
+    pub rechecks: RecheckLimits,
+    /// The resources for which the reasons of reviews are kept.
+    pub audit_policy: Option<AuditPolicy>,
+}
+
 /// Sends access reviews, caches their decisions for a few seconds and tracks watch grants. Clones share the
 /// state.
 #[derive(Clone, Debug)]
@@ -150,55 +162,23 @@ impl Permit {
 }
 
 impl Authorizer {
-    /// Creates an authorizer with default limits that decides nothing locally.
-    pub fn new(upstream: Upstream) -> Self {
+    /// Creates an authorizer.
+    pub fn new(upstream: Upstream, options: AuthorizerOptions) -> Self {
         let decision_metrics = DecisionMetrics::default();
         Self {
             upstream,
-            decisions: DecisionCache::new(DecisionLimits::default(), decision_metrics.clone()),
+            decisions: DecisionCache::new(options.decisions, decision_metrics.clone()),
             decision_metrics,
             identities: IdentityCache::new(),
-            local: Arc::new(LocalAuthorizer::new(UpstreamAuthorizers::None)),
+            local: Arc::new(LocalAuthorizer::new(options.upstream_authorizers)),
             cross_checks: Arc::default(),
             limiter: ReviewLimiter::new(),
             reload_queues: Arc::default(),
-            audit_policy: None,
-            grants: Arc::new(WatchGrants::new(RecheckLimits::default())),
+            audit_policy: options.audit_policy,
+            grants: Arc::new(WatchGrants::new(options.rechecks)),
             recheck_metrics: RecheckMetrics::default(),
             forbidden_warning: Arc::default(),
         }
-    }
-
-    /// Sets the lifetimes of cached decisions.
-    #[must_use]
-    pub fn with_decision_limits(self, limits: DecisionLimits) -> Self {
-        Self { decisions: DecisionCache::new(limits, self.decision_metrics.clone()), ..self }
-    }
-
-    /// Sets the authorizers that weir may evaluate itself. It does so only while an [`RbacReader`] runs, and
-    /// [`Rechecks`] sends the cross-checks.
-    #[must_use]
-    pub fn with_upstream_authorizers(self, authorizers: UpstreamAuthorizers) -> Self {
-        Self { local: Arc::new(LocalAuthorizer::new(authorizers)), ..self }
-    }
-
-    /// Keeps review reasons for the audited resources.
-    #[must_use]
-    pub fn with_audit_policy(self, policy: AuditPolicy) -> Self {
-        Self { audit_policy: Some(policy), ..self }
-    }
-
-    /// Sets the limits for reauthorizing watches.
-    #[must_use]
-    pub fn with_recheck_limits(self, limits: RecheckLimits) -> Self {
-        Self { grants: Arc::new(WatchGrants::new(limits)), ..self }
-    }
-
-    /// Reviews an open watch only once in `interval`, unless there is a cause for doubt. A short limit shortens it. Call it after
-    /// [`Self::with_recheck_limits`].
-    #[must_use]
-    pub fn with_recheck_interval(self, interval: Duration) -> Self {
-        Self { grants: Arc::new(WatchGrants::with_interval(self.grants.limits(), interval)), ..self }
     }
 
     /// Whether local authorization is on, and why not. It changes only while an [`RbacReader`] runs.

@@ -45,11 +45,16 @@ pub(crate) struct FlowControl {
 }
 
 impl FlowControl {
-    pub(crate) fn new(fallback_watches: usize, direct_reads: u32) -> Self {
+    pub(crate) fn new(
+        clients: ClientLimiter,
+        memory: MemoryPressure,
+        fallback_watches: usize,
+        direct_reads: u32,
+    ) -> Self {
         let fallback = FallbackLimiter::new(fallback_watches);
         Self {
-            clients: ClientLimiter::default(),
-            memory: MemoryPressure::default(),
+            clients,
+            memory,
             direct: DirectReads::new(direct_reads.into()),
             unaccepted: fallback.beside(fallback_watches / 2),
             fallback,

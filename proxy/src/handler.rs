@@ -37,7 +37,7 @@ use weir_core::Status;
 use weir_daemon::memory_pressure::MemoryPressure;
 use weir_upstream::{SelectorIgnored, Upstream};
 
-use self::options::ProxyOptions;
+use self::options::{ProxyOptions, ProxyParts};
 use self::outcome::{Delegation, Outcome};
 use self::read::MirrorRead;
 use self::route::Route;
@@ -68,10 +68,7 @@ pub struct Proxy {
     audit: Audit,
     observer: Observer,
     resource_names: Option<Arc<dyn ResourceNames>>,
-    is_universal_name: fn(&str) -> bool,
-    grace: Duration,
-    review_wait: Duration,
-    load_timeout: Duration,
+    options: ProxyOptions,
 }
 
 /// A read that has passed the client limits.
@@ -85,46 +82,24 @@ struct RequestContext<'a> {
 }
 
 impl Proxy {
-    /// Creates a proxy that serves from `mirrors` and ends client requests when `drain` begins.
-    pub fn new(
-        mirrors: Arc<Mirrors>,
-        authorizer: Authorizer,
-        passthrough: Passthrough,
-        drain: Drain,
-    ) -> Self {
-        ProxyOptions::default().build(mirrors, authorizer, passthrough, drain)
-    }
-
-    /// Sets the signal that passes new lists through, and rejects new watches, at the memory limit.
-    #[must_use]
-    pub fn with_memory_pressure(mut self, memory: MemoryPressure) -> Self {
-        self.flow_control.memory = memory;
-        self
-    }
-
-    /// Sets the per-client limits.
-    #[must_use]
-    pub fn with_client_limits(mut self, clients: ClientLimiter) -> Self {
-        self.flow_control.clients = clients;
-        self
-    }
-
-    /// Sets the audit backend for responses from mirrors.
-    #[must_use]
-    pub fn with_audit(self, audit: Audit) -> Self {
-        Self { audit, ..self }
-    }
-
-    /// Sets the observer that counts the requests.
-    #[must_use]
-    pub fn with_observer(self, observer: Observer) -> Self {
-        Self { observer, ..self }
-    }
-
-    /// Sets the resolver of the names in shard prefixes. Without one, each is taken as `plural.group`.
-    #[must_use]
-    pub fn with_resource_names(self, names: Arc<dyn ResourceNames>) -> Self {
-        Self { resource_names: Some(names), ..self }
+    /// Creates a proxy.
+    pub fn new(parts: ProxyParts, options: ProxyOptions) -> Self {
+        Self {
+            drain: parts.passthrough.drain().clone(),
+            mirrors: parts.mirrors,
+            authorizer: parts.authorizer,
+            passthrough: parts.passthrough,
+            flow_control: FlowControl::new(
+                parts.clients,
+                parts.memory_pressure,
+                options.fallback_watches,
+                options.direct_reads,
+            ),
+            audit: parts.audit,
+            observer: parts.observer,
+            resource_names: parts.resource_names,
+            options,
+        }
     }
 
     /// The handle that drains clients at shutdown.
@@ -266,7 +241,7 @@ impl Proxy {
             request,
             guard: &guard,
             received: Instant::now(),
-            load_timeout: self.load_timeout,
+            load_timeout: self.options.load_timeout,
         };
         let outcome = self.authorize_and_serve(context).await;
         let outcome = outcome.unwrap_or_else(|status| Outcome::error(parts, &status));
@@ -282,7 +257,7 @@ impl Proxy {
             return fall_back(Access::Unchecked, pass, Admission::Free).await;
         }
         let received = self.audit.covers(&request.resource).then(SystemTime::now);
-        let slow_review = SlowReview::after(self.review_wait);
+        let slow_review = SlowReview::after(self.options.review_wait);
         let authorized = tokio::select! {
             biased;
             authorized = self.authorizer.authorize(parts, &request.info, &slow_review) => authorized,

@@ -15,9 +15,9 @@
 //!
 //! ```no_run,standalone_crate
 //! # use weir_daemon::{Lifecycle, clients::ClientPort};
-//! # use weir_proxy::{handler::Proxy, server::Server};
+//! # use weir_proxy::{handler::Proxy, server::{Server, ServerOptions}};
 //! async fn serve(proxy: Proxy, port: ClientPort, lifecycle: Lifecycle) {
-//!     Server::new(proxy.into(), lifecycle).run(port).await;
+//!     Server::new(proxy.into(), lifecycle, ServerOptions::default()).run(port).await;
 //! }
 //! ```
 
@@ -50,6 +50,6 @@ pub mod shard_prefix;
 pub mod shards;
 pub use auth::grants::{DEFAULT_RECHECK_RATE, RECHECK_INTERVAL};
 pub use freshness::schedule::{Action, Lag, Schedule, Situation, Step};
-pub use handler::options::{DEFAULT_DIRECT_READS, MAX_DIRECT_OBJECTS, ProxyOptions};
+pub use handler::options::{DEFAULT_DIRECT_READS, MAX_DIRECT_OBJECTS, ProxyOptions, ProxyParts};
 pub use mirror::fleets::{Fleets, Reader};
-pub use mirror::options::MirrorOptions;
+pub use mirror::options::{IDLE_TIMEOUT, MirrorOptions};

@@ -92,22 +92,20 @@ pub struct Passthrough {
 }
 
 impl Passthrough {
-    /// Creates a passthrough that spawns upgrade tunnels on `lifecycle`.
-    pub fn new(upstream: Upstream, lifecycle: Lifecycle) -> Self {
+    /// Creates a passthrough that spawns upgrade tunnels on `lifecycle`. `drain` waits for them.
+    pub fn new(upstream: Upstream, lifecycle: Lifecycle, drain: Drain) -> Self {
         Self {
             upstream,
             lifecycle,
-            drain: Drain::new(),
+            drain,
             via: Arc::new(Via::random()),
             cors: Arc::default(),
             hasher: RandomState::new(),
         }
     }
 
-    /// Sets the drain that waits for tunnels.
-    #[must_use]
-    pub fn with_drain(self, drain: Drain) -> Self {
-        Self { drain, ..self }
+    pub(crate) fn drain(&self) -> &Drain {
+        &self.drain
     }
 
     pub(crate) fn upstream(&self) -> &Upstream {

@@ -88,6 +88,31 @@ const MAX_HEADER_BYTES: u32 = (1 << 20) + 320;
 /// The HTTP/2 send buffer per stream, in bytes.
 const STREAM_BUFFER: usize = 64 << 10;
 
+/// The settings of a [`Server`].
+#[derive(Clone, Copy, Debug)]
+pub struct ServerOptions {
+    /// The limits on connections.
+    pub limits: ConnectionLimits,
+    /// The timeout for request headers.
+    pub header_timeout: Duration,
+    /// The time after which a response that the client does not read is aborted.
+    pub write_timeout: Duration,
+    /// The probability of sending GOAWAY (HTTP/1.1: `Connection: close`) after a request, to rebalance clients across
+    /// proxies. `None` is one request in 1,000, with GOAWAY only for Go's clients.
+    pub goaway_chance: Option<f64>,
+}
+
+impl Default for ServerOptions {
+    fn default() -> Self {
+        Self {
+            limits: ConnectionLimits::default(),
+            header_timeout: HEADER_TIMEOUT,
+            write_timeout: WRITE_TIMEOUT,
+            goaway_chance: None,
+        }
+    }
+}
+
 /// The client-facing HTTP server.
 #[derive(Clone)]
 pub struct Server {
@@ -122,52 +147,22 @@ enum ClientCertificate {
 }
 
 impl Server {
-    /// Creates a server with default limits and timeouts.
-    pub fn new(proxy: Arc<Proxy>, lifecycle: Lifecycle) -> Self {
-        let (limits, metrics) = (ConnectionLimits::default(), ConnectionMetrics::default());
-        let pauses = PauseLimit::new(proxy.memory_pressure().clone());
-        let timeouts = Timeouts { header: HEADER_TIMEOUT, idle: IDLE_TIMEOUT, write: WRITE_TIMEOUT };
+    /// Creates a server.
+    pub fn new(proxy: Arc<Proxy>, lifecycle: Lifecycle, options: ServerOptions) -> Self {
         Self {
+            pauses: PauseLimit::new(proxy.memory_pressure().clone()),
             proxy,
             lifecycle,
-            limits,
-            metrics,
-            timeouts,
-            rebalancing: Rebalancing::Chance(0.0),
-            pauses,
+            limits: options.limits,
+            metrics: ConnectionMetrics::default(),
+            timeouts: Timeouts {
+                header: options.header_timeout,
+                idle: IDLE_TIMEOUT,
+                write: options.write_timeout,
+            },
+            rebalancing: options.goaway_chance.map_or(Rebalancing::Default, Rebalancing::Chance),
             connections: OpenConnections::default(),
         }
-    }
-
-    /// Sets the connection limits.
-    #[must_use]
-    pub fn with_connection_limits(self, limits: ConnectionLimits) -> Self {
-        Self { limits, ..self }
-    }
-
-    /// Sets the request header timeout.
-    #[must_use]
-    pub fn with_header_timeout(self, header: Duration) -> Self {
-        Self { timeouts: Timeouts { header, ..self.timeouts }, ..self }
-    }
-
-    /// Sets the write timeout, after which a response that the client does not read is aborted.
-    #[must_use]
-    pub fn with_write_timeout(self, write: Duration) -> Self {
-        Self { timeouts: Timeouts { write, ..self.timeouts }, ..self }
-    }
-
-    /// Sets the probability of sending GOAWAY (HTTP/1.1: `Connection: close`) after a request, to rebalance
-    /// clients across proxies. In-flight requests continue.
-    #[must_use]
-    pub fn with_goaway_chance(self, goaway_chance: f64) -> Self {
-        Self { rebalancing: Rebalancing::Chance(goaway_chance), ..self }
-    }
-
-    /// Ends a connection after one request in 1,000, but sends GOAWAY only to Go's clients.
-    #[must_use]
-    pub fn with_default_goaway(self) -> Self {
-        Self { rebalancing: Rebalancing::Default, ..self }
     }
 
     /// Registers the metrics of connections and of direct reads.

@@ -9,10 +9,10 @@ use std::str::FromStr;
 use serde::Deserialize;
 
 /// How weir learns which authorizers upstream's chain begins with.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum UpstreamAuthorizers {
     /// From `/flagz` of every instance.
+    #[default]
     Auto,
     /// Not at all: every decision is an access review.
     None,

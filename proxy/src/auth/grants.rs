@@ -63,6 +63,8 @@ pub const DEFAULT_RECHECK_RATE: std::num::NonZeroU32 = std::num::NonZeroU32::new
 /// The timing of reauthorization.
 #[derive(Clone, Copy, Debug)]
 pub struct RecheckLimits {
+    /// The time between two reviews of a grant that is not in doubt.
+    pub interval: Duration,
     /// The minimum interval between periodic reviews of a grant.
     pub soonest: Duration,
     /// How long a watch continues while its reviews fail.
@@ -76,8 +78,6 @@ pub(super) struct WatchGrants {
     /// Notified when a review becomes due earlier than scheduled.
     rescheduled: Notify,
     limits: RecheckLimits,
-    /// The time between two reviews of a grant that is not in doubt.
-    interval: Duration,
 }
 
 /// An access review to repeat.
@@ -138,21 +138,20 @@ pub struct WatchGrant {
 
 impl Default for RecheckLimits {
     fn default() -> Self {
-        Self { soonest: Duration::from_secs(5), unanswered: Duration::from_secs(3_600) }
+        Self {
+            interval: RECHECK_INTERVAL,
+            soonest: Duration::from_secs(5),
+            unanswered: Duration::from_secs(3_600),
+        }
     }
 }
 
 impl WatchGrants {
-    /// Creates an empty set.
+    /// Creates an empty set. It reviews more often than `limits.interval` if a grant would otherwise expire.
     pub(super) fn new(limits: RecheckLimits) -> Self {
-        Self { state: Mutex::default(), rescheduled: Notify::new(), limits, interval: limits.soonest }
-    }
-
-    /// Creates an empty set that reviews a grant once in `interval`, or as often as its limit requires.
-    pub(super) fn with_interval(limits: RecheckLimits, interval: Duration) -> Self {
-        let interval = interval.min(limits.unanswered / REVIEWS_PER_LIMIT);
-        let soonest = limits.soonest.min(interval);
-        Self { interval, ..Self::new(RecheckLimits { soonest, ..limits }) }
+        let interval = limits.interval.min(limits.unanswered / REVIEWS_PER_LIMIT);
+        let limits = RecheckLimits { interval, soonest: limits.soonest.min(interval), ..limits };
+        Self { state: Mutex::default(), rescheduled: Notify::new(), limits }
     }
 
     /// Registers a grant for a review that upstream allowed at `allowed_at`. Call [`Self::wake_rechecks`] afterwards,
@@ -179,7 +178,7 @@ impl WatchGrants {
             // The allow may predate an RBAC change that has already been processed.
             let due = match state.changed_at {
                 Some(changed_at) if allowed_at < changed_at + RBAC_SETTLE_TIME => Due::Urgent(allowed_at, 0),
-                _ => Due::Round(allowed_at + self.interval),
+                _ => Due::Round(allowed_at + self.limits.interval),
             };
             let is_affected_by_change = due.has_urgent_repeat();
             let shared = SharedReview {
@@ -256,7 +255,8 @@ impl WatchGrants {
             }
         };
         let Some(cause) = cause else {
-            let delay = if outcome == ReviewOutcome::Allowed { self.interval } else { self.limits.soonest };
+            let delay =
+                if outcome == ReviewOutcome::Allowed { self.limits.interval } else { self.limits.soonest };
             state.schedule(key, now + delay, now);
             return (0, RevocationCause::Denied);
         };

@@ -51,7 +51,7 @@ struct Apiserver {
 
 impl Apiserver {
     /// Returns it with an authorizer that reviews every request and re-checks watches without delay.
-    async fn start(lifecycle: &Lifecycle) -> (Self, Authorizer) {
+    async fn start(lifecycle: &Lifecycle, upstream_authorizers: UpstreamAuthorizers) -> (Self, Authorizer) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let urls = vec![format!("http://{}", listener.local_addr().unwrap()).parse().unwrap()];
         let server = Self {
@@ -62,10 +62,13 @@ impl Apiserver {
         lifecycle.spawn("apiserver", server.clone().accept(listener, lifecycle.clone()));
         let upstream =
             Upstream::load(UpstreamOptions { origin: Origin::Nothing, urls }, lifecycle).await.unwrap();
-        let authorizer = Authorizer::new(upstream)
-            .with_decision_limits(DecisionLimits { allowed: Duration::ZERO, ..DecisionLimits::default() })
-            .with_recheck_limits(RecheckLimits { soonest: Duration::ZERO, ..RecheckLimits::default() });
-        (server, authorizer)
+        let options = AuthorizerOptions {
+            upstream_authorizers,
+            decisions: DecisionLimits { allowed: Duration::ZERO, ..DecisionLimits::default() },
+            rechecks: RecheckLimits { interval: Duration::ZERO, ..RecheckLimits::default() },
+            audit_policy: None,
+        };
+        (server, Authorizer::new(upstream, options))
     }
 
     async fn accept(self, listener: TcpListener, lifecycle: Lifecycle) {
@@ -121,7 +124,7 @@ async fn revoked(grant: &mut WatchGrant) {
 #[tokio::test]
 async fn a_permit_from_before_a_401_opens_no_watch() {
     let lifecycle = Lifecycle::new();
-    let (server, authorizer) = Apiserver::start(&lifecycle).await;
+    let (server, authorizer) = Apiserver::start(&lifecycle, UpstreamAuthorizers::None).await;
     let before = authorize(&authorizer).await.unwrap();
     server.script.send_replace(Script::Respond(401, "{}"));
     assert_eq!(authorize(&authorizer).await.unwrap_err(), NoPermit::Denied);
@@ -136,7 +139,7 @@ async fn a_permit_from_before_a_401_opens_no_watch() {
 #[tokio::test]
 async fn a_watch_outlives_a_failing_webhook_until_an_rbac_change_affects_it() {
     let lifecycle = Lifecycle::new();
-    let (server, authorizer) = Apiserver::start(&lifecycle).await;
+    let (server, authorizer) = Apiserver::start(&lifecycle, UpstreamAuthorizers::None).await;
     let mut grant = authorizer.watch_grant(&authorize(&authorizer).await.unwrap(), &watch_pods());
     server.script.send_replace(Script::Respond(201, r#"{"status":{"evaluationError":"webhook: 503"}}"#));
     lifecycle.spawn("rechecks", Rechecks::new(authorizer.clone(), NonZeroU32::new(1_000).unwrap()).run());
@@ -150,7 +153,7 @@ async fn a_watch_outlives_a_failing_webhook_until_an_rbac_change_affects_it() {
 #[tokio::test]
 async fn a_cached_decision_and_identity_are_used_when_the_apiserver_hangs() {
     let lifecycle = Lifecycle::new();
-    let (server, authorizer) = Apiserver::start(&lifecycle).await;
+    let (server, authorizer) = Apiserver::start(&lifecycle, UpstreamAuthorizers::None).await;
     let permit = authorize(&authorizer).await.unwrap();
     authorizer.identity(&permit).await.unwrap();
     authorizer.identities.expire(authorizer.decisions.caller_key(&permit.caller)).await;
@@ -165,7 +168,7 @@ async fn a_cached_decision_and_identity_are_used_when_the_apiserver_hangs() {
 #[tokio::test]
 async fn a_cached_decision_is_not_used_when_only_the_review_is_slow() {
     let lifecycle = Lifecycle::new();
-    let (server, authorizer) = Apiserver::start(&lifecycle).await;
+    let (server, authorizer) = Apiserver::start(&lifecycle, UpstreamAuthorizers::None).await;
     authorize(&authorizer).await.unwrap();
     server.script.send_replace(Script::DelayReviews);
     let deny = async {
@@ -182,7 +185,7 @@ async fn a_cached_decision_is_used_after_an_error_of_a_gateway_but_not_of_the_ap
         [("no healthy upstream", None), (r#"{"kind":"Status"}"#, Some(NoPermit::Undecided))]
     {
         let lifecycle = Lifecycle::new();
-        let (server, authorizer) = Apiserver::start(&lifecycle).await;
+        let (server, authorizer) = Apiserver::start(&lifecycle, UpstreamAuthorizers::None).await;
         authorize(&authorizer).await.unwrap();
         server.script.send_replace(Script::Respond(503, body));
         assert_eq!(authorize(&authorizer).await.err(), expected, "{body}");
@@ -217,7 +220,7 @@ async fn the_grace_of_an_outage_ends_with_the_token_or_a_revocation_that_weir_ha
     ];
     for (name, exp, change) in cases {
         let lifecycle = Lifecycle::new();
-        let (server, authorizer) = Apiserver::start(&lifecycle).await;
+        let (server, authorizer) = Apiserver::start(&lifecycle, UpstreamAuthorizers::None).await;
         let request = Request::builder().header("authorization", bound_token::test_header(exp, ""));
         let (parts, ()) = request.body(()).unwrap().into_parts();
         let permit = authorizer.authorize(&parts, &watch_pods(), &SlowReview::never()).await.unwrap();
@@ -244,8 +247,7 @@ async fn the_grace_of_an_outage_ends_with_the_token_or_a_revocation_that_weir_ha
 #[tokio::test]
 async fn pods_are_followed_for_as_long_as_a_token_that_is_bound_to_one_is_reviewed() {
     let lifecycle = Lifecycle::new();
-    let (server, authorizer) = Apiserver::start(&lifecycle).await;
-    let authorizer = authorizer.with_upstream_authorizers(UpstreamAuthorizers::Rbac);
+    let (server, authorizer) = Apiserver::start(&lifecycle, UpstreamAuthorizers::Rbac).await;
     authorize(&authorizer).await.unwrap();
     assert!(!authorizer.local.take_pods_used(), "an opaque token");
     let request = Request::builder().header("authorization", bound_token::test_header(u64::MAX, ""));
@@ -261,7 +263,7 @@ async fn pods_are_followed_for_as_long_as_a_token_that_is_bound_to_one_is_review
 #[tokio::test]
 async fn an_allow_late_in_the_termination_of_a_pod_gets_no_grace() {
     let lifecycle = Lifecycle::new();
-    let (_, authorizer) = Apiserver::start(&lifecycle).await;
+    let (_, authorizer) = Apiserver::start(&lifecycle, UpstreamAuthorizers::None).await;
     let pod =
         Pod::from_json(br#"{"metadata":{"uid":"p1","deletionTimestamp":"2026-01-01T00:00:00Z"},"spec":{}}"#);
     authorizer.local.update_pod(&ObjectKey::new("harbor", "crane"), pod, true, Instant::now());

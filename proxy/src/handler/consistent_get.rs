@@ -59,7 +59,7 @@ impl Proxy {
             request,
             guard: &guard,
             received: Instant::now(),
-            load_timeout: self.load_timeout,
+            load_timeout: self.options.load_timeout,
         };
         let Verdict::Respond(response) = self.serve(context, &permit).await.ok()? else { return None };
         response.status().is_success().then_some(Outcome::Respond(response))

@@ -49,7 +49,7 @@ impl Proxy {
         let is_informer =
             request.reads_everything() && request.query.get("sendInitialEvents") == Some("true");
         let periods = if is_informer { INFORMER_GRACE_PERIODS } else { 1 };
-        let grace = (periods * self.grace).min(context.time_left() / 4);
+        let grace = (periods * self.options.grace).min(context.time_left() / 4);
         let size = ListSize::guess(request);
         if request.is_watch() || request.has_shard_selector() {
             let permit = async {

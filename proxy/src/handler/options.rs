@@ -1,24 +1,24 @@
-//! The settings of the request handler.
+//! The parts and settings of the request handler.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use weir_daemon::memory_pressure::MemoryPressure;
 use weir_upstream::REVIEW_TIMEOUT;
 
-use super::Proxy;
 use crate::audit::Audit;
 use crate::auth::{Authorizer, QUEUE_TIMEOUT};
-use crate::drain::Drain;
-use crate::flow_control::FlowControl;
+use crate::flow_control::ClientLimiter;
 use crate::flow_control::fallback::DEFAULT_FALLBACK_WATCHES;
 use crate::mirror::registry::Mirrors;
 use crate::observe::Observer;
 use crate::passthrough::Passthrough;
+use crate::shard_prefix::ResourceNames;
 
 /// The most objects of a small read, which goes upstream instead of waiting for a proof.
 pub const MAX_DIRECT_OBJECTS: usize = 200;
 
-/// The default of `--direct-reads`. The released [`Proxy::new`] makes none.
+/// The default of `--direct-reads`.
 pub const DEFAULT_DIRECT_READS: u32 = 100;
 
 const DEFAULT_GRACE: Duration = Duration::from_secs(1);
@@ -30,7 +30,28 @@ const _: () = assert!(DEFAULT_GRACE.as_millis() < DEFAULT_LOAD_TIMEOUT.as_millis
 const _: () = assert!(DEFAULT_REVIEW_WAIT.as_millis() < QUEUE_TIMEOUT.as_millis());
 const _: () = assert!(DEFAULT_REVIEW_WAIT.as_millis() < REVIEW_TIMEOUT.as_millis());
 
-/// The settings of a [`Proxy`].
+/// The components that a [`Proxy`](super::Proxy) shares with the rest of its process.
+#[derive(Debug)]
+pub struct ProxyParts {
+    /// The mirrors that serve reads.
+    pub mirrors: Arc<Mirrors>,
+    /// Authorizes those reads.
+    pub authorizer: Authorizer,
+    /// Forwards all other requests. Its drain ends the proxy's requests too.
+    pub passthrough: Passthrough,
+    /// The limits of each client.
+    pub clients: ClientLimiter,
+    /// Passes new lists through, and rejects new watches, at the memory limit.
+    pub memory_pressure: MemoryPressure,
+    /// The audit backend for responses from mirrors.
+    pub audit: Audit,
+    /// Counts the requests.
+    pub observer: Observer,
+    /// Resolves the names in shard prefixes. Without it, each is taken as `plural.group`.
+    pub resource_names: Option<Arc<dyn ResourceNames>>,
+}
+
+/// The settings of a [`Proxy`](super::Proxy).
 #[derive(Clone, Copy, Debug)]
 pub struct ProxyOptions {
     /// How many watches may be open upstream because their mirror cannot serve them.
@@ -51,37 +72,11 @@ impl Default for ProxyOptions {
     fn default() -> Self {
         Self {
             fallback_watches: DEFAULT_FALLBACK_WATCHES,
-            direct_reads: 0,
+            direct_reads: DEFAULT_DIRECT_READS,
             grace: DEFAULT_GRACE,
             review_wait: DEFAULT_REVIEW_WAIT,
             load_timeout: DEFAULT_LOAD_TIMEOUT,
             is_universal_name: |_| false,
-        }
-    }
-}
-
-impl ProxyOptions {
-    /// Like [`Proxy::new`], with these settings.
-    pub fn build(
-        self,
-        mirrors: Arc<Mirrors>,
-        authorizer: Authorizer,
-        passthrough: Passthrough,
-        drain: Drain,
-    ) -> Proxy {
-        Proxy {
-            passthrough: passthrough.with_drain(drain.clone()),
-            flow_control: FlowControl::new(self.fallback_watches, self.direct_reads),
-            audit: Audit::none(),
-            observer: Observer::default(),
-            resource_names: None,
-            is_universal_name: self.is_universal_name,
-            grace: self.grace,
-            review_wait: self.review_wait,
-            load_timeout: self.load_timeout,
-            mirrors,
-            authorizer,
-            drain,
         }
     }
 }

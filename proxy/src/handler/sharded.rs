@@ -52,7 +52,7 @@ impl Proxy {
             return self.admit_and_serve(parts, &read).await;
         }
         if self.resource_names.is_some()
-            && prefix.depends_on_cluster(self.is_universal_name)
+            && prefix.depends_on_cluster(self.options.is_universal_name)
             && let Err(reason) = self.authorizer.require_authentication(parts).await
         {
             let outcome = match (filter, read) {
@@ -92,8 +92,8 @@ impl Proxy {
         let naming = prefix.naming(resource, names).await;
         let (Naming::Unnamed, Some(names)) = (&naming, names) else { return naming };
         let checks = async {
-            prefix.require_discovered(resource, names, self.is_universal_name).await?;
-            prefix.require_unambiguous(resource, names, self.is_universal_name).await
+            prefix.require_discovered(resource, names, self.options.is_universal_name).await?;
+            prefix.require_unambiguous(resource, names, self.options.is_universal_name).await
         };
         match checks.await {
             // Discovery may have been read again since the first lookups.
@@ -106,7 +106,7 @@ impl Proxy {
     fn may_be_absent(&self, request: &ReadRequest) -> bool {
         let name = request.resource.group_resource().to_string();
         self.mirrors.allows(&request.resource)
-            || (self.resource_names.is_some() && !(self.is_universal_name)(&name))
+            || (self.resource_names.is_some() && !(self.options.is_universal_name)(&name))
     }
 
     /// Whether the read has a shard selector that upstream would not apply. It may ask upstream, so it is for

@@ -87,10 +87,13 @@ struct State {
 
 impl Fanout {
     /// Creates the fan-out for a mirror's shards. It makes no progress until [`Fanout::run`] is polled.
-    pub fn new(shards: Shards) -> Self {
+    ///
+    /// With `relists`, watches end without an error after a routine relist. A busy hub delays an event for at most
+    /// `max_event_delay`.
+    pub(crate) fn new(shards: Shards, relists: Option<Relists>, max_event_delay: Duration) -> Self {
         let merges = Merges::new(shards.slots().to_vec(), CREDIT);
         let mut hubs = Hubs::default();
-        hubs.max_delay = MAX_EVENT_DELAY;
+        hubs.max_delay = max_event_delay;
         let state = State { merges, hubs, local_replica: LocalNodes::default(), has_ended: false };
         Self {
             shards,
@@ -103,13 +106,8 @@ impl Fanout {
             restored_at: Mutex::new(Instant::now()),
             is_stale: AtomicBool::new(false),
             delivery_lag: OnceLock::new(),
-            relists: None,
+            relists,
         }
-    }
-
-    /// Lets watches end without an error after a routine relist.
-    pub(crate) fn with_relists(self, relists: Relists) -> Self {
-        Self { relists: Some(relists), ..self }
     }
 
     /// The revision below which the apiservers are known to refuse a watch, since a feed's 410 has named it.
@@ -126,11 +124,6 @@ impl Fanout {
     /// Records the delivery lag of watches in `histogram` from now on.
     pub(crate) fn measure_delivery_lag(&self, histogram: Histogram) {
         self.delivery_lag.get_or_init(|| histogram);
-    }
-
-    /// Sets the longest time for which a busy hub delays an event.
-    pub(crate) fn set_max_event_delay(&self, delay: Duration) {
-        self.state.lock().hubs.max_delay = delay;
     }
 
     /// Removes a node permanently and treats its session as lost, ignoring its pending messages.

@@ -29,6 +29,7 @@ use super::consistency::ConsistencyChecker;
 use super::consistency::suspension::Suspension;
 use super::feed::{Feed, RemoteFeed, any_node_lacks_memory};
 use super::nodes::NodeTracker;
+use super::proofs::PROOF_TIMEOUT;
 use super::registry::{Backing, Entry, MirrorState, Mirrors, StartError};
 use super::watchdog::{ReportSource, Watchdog};
 use crate::hub::fanout::Fanout;
@@ -147,7 +148,11 @@ impl Mirrors {
         let feed = assembly.start_feed(&self.upstream, &self.feed_metrics, tick).await;
         let feed = feed.map_err(|source| StartError::Describe { resource: id.group_resource(), source })?;
         let relists = Relists::Local(feed.handle.routine_relists());
-        let fanout = Arc::new(Fanout::new(Shards::local(assembly.cells().to_vec())).with_relists(relists));
+        let fanout = Arc::new(Fanout::new(
+            Shards::local(assembly.cells().to_vec()),
+            Some(relists),
+            self.options.max_event_delay,
+        ));
         assembly.spawn(format!("fan-out of {id}"), fanout.clone().run());
         // Only a failed start is retried, so an entry gets no second assembly.
         entry.assembly.get_or_init(|| Arc::new(assembly));
@@ -163,7 +168,11 @@ impl Mirrors {
     async fn serve_remote(&self, entry: &Entry, peers: &Arc<Peers>) -> Result<(), StartError> {
         let id = &entry.id;
         let relists = Relists::of_nodes(peers.clone(), id.clone());
-        let fanout = Arc::new(Fanout::new(Shards::new(slots_of(peers.shards()))).with_relists(relists));
+        let fanout = Arc::new(Fanout::new(
+            Shards::new(slots_of(peers.shards())),
+            Some(relists),
+            self.options.max_event_delay,
+        ));
         let nodes = NodeTracker::new(id, peers, &fanout);
         let publish = async {
             let Some(spec) = nodes.first_spec().await else { return };
@@ -199,11 +208,7 @@ impl Mirrors {
         entry.state.send_replace(MirrorState::Loading);
         let resource = entry.id.group_resource();
         fanout.measure_delivery_lag(self.delivery_metrics.of(&resource));
-        fanout.set_max_event_delay(self.options.max_event_delay);
-        let mut proofs = self.proof_metrics.of(&resource);
-        if let Some(timeout) = self.options.proof_timeout {
-            proofs = proofs.with_timeout(timeout);
-        }
+        let proofs = self.proof_metrics.of(&resource, self.options.proof_timeout.unwrap_or(PROOF_TIMEOUT));
         let compaction = CompactionEstimate::new(self.options.compaction_interval);
         let mirror = Arc::new(Mirror::new(spec, feed, fanout, proofs, compaction));
         let checker = ConsistencyChecker::new(

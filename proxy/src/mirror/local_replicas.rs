@@ -52,7 +52,8 @@ const FREE_LOG_BYTES: usize = 4 << 20;
 #[derive(Debug)]
 pub struct LocalReplicaOptions {
     budget: usize,
-    bounds: WindowBounds,
+    /// The bounds of the shard nodes' windows. No replica exceeds them.
+    pub bounds: WindowBounds,
     nodes: PeerNodes,
 }
 
@@ -93,12 +94,6 @@ impl LocalReplicaOptions {
     pub fn new(budget: usize, members: Members, dialer: Dialer) -> Self {
         let bounds = WindowBounds::per_shard(members.shards());
         Self { budget, bounds, nodes: PeerNodes::of_proxy(members, dialer) }
-    }
-
-    /// Sets the bounds of the shard nodes' windows, if they are not the default. No replica exceeds them.
-    #[must_use]
-    pub fn with_window_bounds(self, bounds: WindowBounds) -> Self {
-        Self { bounds, ..self }
     }
 
     /// The bounds of one of `shards` local stores. Its log is short, because the nodes serve older revisions.

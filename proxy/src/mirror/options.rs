@@ -7,6 +7,7 @@ use weir_core::policy::MirrorPolicy;
 use super::compaction::COMPACTION_INTERVAL;
 use super::consistency::CHECK_INTERVAL;
 use super::consistency::suspension::MIN_SUSPENSION;
+use super::local_replicas::LocalReplicaOptions;
 use crate::hub::fanout::MAX_EVENT_DELAY;
 
 /// The idle timeout of a mirror that was started on demand. It exceeds the interval of clients that poll with
@@ -32,6 +33,8 @@ pub struct MirrorOptions {
     pub compaction_interval: Duration,
     /// The process's limit in bytes, which sizes the cache of compressed segments.
     pub memory_limit: Option<u64>,
+    /// The local replicas of a proxy of shard nodes.
+    pub local_replicas: Option<LocalReplicaOptions>,
 }
 
 impl Default for MirrorOptions {
@@ -45,6 +48,7 @@ impl Default for MirrorOptions {
             min_suspension: MIN_SUSPENSION,
             compaction_interval: COMPACTION_INTERVAL,
             memory_limit: None,
+            local_replicas: None,
         }
     }
 }

@@ -130,12 +130,12 @@ impl ProofMetrics {
         );
     }
 
-    /// The metrics for `resource`, with the default timeout.
-    pub fn of(&self, resource: &GroupResource) -> Proofs {
+    /// The metrics for `resource`, and the `timeout` of its proofs.
+    pub fn of(&self, resource: &GroupResource, timeout: Duration) -> Proofs {
         Proofs {
             metrics: self.clone(),
             resource: resource.to_string(),
-            timeout: PROOF_TIMEOUT,
+            timeout,
             in_progress: Arc::default(),
             last_large_comparison: Arc::default(),
         }
@@ -143,12 +143,6 @@ impl ProofMetrics {
 }
 
 impl Proofs {
-    /// Sets the proof timeout.
-    #[must_use]
-    pub fn with_timeout(self, timeout: Duration) -> Self {
-        Self { timeout, ..self }
-    }
-
     /// The proof timeout, after which the request is passed through.
     pub fn timeout(&self) -> Duration {
         self.timeout
@@ -200,7 +194,7 @@ mod tests {
         let metrics = ProofMetrics::default();
         let mut registry = Registry::default();
         metrics.register(&mut registry);
-        let proofs = metrics.of(&GroupResource::parse("gauges.metering.test"));
+        let proofs = metrics.of(&GroupResource::parse("gauges.metering.test"), PROOF_TIMEOUT);
         proofs.record(ProofOutcome::Proved(Proof::CatchUp), Activity::Quiet, Duration::from_millis(300));
         proofs.record(ProofOutcome::Passed, Activity::Busy, Duration::from_millis(500));
         let mut text = String::new();

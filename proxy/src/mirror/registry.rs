@@ -2,7 +2,6 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
@@ -29,8 +28,7 @@ use weir_upstream::Upstream;
 use super::consistency::counts::CheckMetrics;
 use super::demand::ListDemand;
 use super::families::KnownFamilies;
-use super::local_replicas::{LocalReplicaOptions, LocalReplicas};
-pub use super::options::IDLE_TIMEOUT;
+use super::local_replicas::LocalReplicas;
 use super::options::MirrorOptions;
 use super::proofs::ProofMetrics;
 use super::segment_cache::SegmentCache;
@@ -205,10 +203,19 @@ impl StartError {
     }
 }
 
-impl MirrorOptions {
+impl Mirrors {
     /// Creates an empty registry.
-    pub fn build(self, upstream: Upstream, lifecycle: Lifecycle, backing: Backing) -> Mirrors {
-        Mirrors {
+    pub fn new(
+        upstream: Upstream,
+        lifecycle: Lifecycle,
+        backing: Backing,
+        mut options: MirrorOptions,
+    ) -> Self {
+        let local_replicas = options.local_replicas.take().filter(|_| matches!(backing, Backing::Nodes(_)));
+        Self {
+            local_replicas: local_replicas
+                .and_then(|options| LocalReplicas::new(options, lifecycle.clone()))
+                .map(Arc::new),
             readers: match &backing {
                 Backing::Local { .. } => Arc::default(),
                 Backing::Nodes(peers) => peers.readers.clone(),
@@ -223,48 +230,11 @@ impl MirrorOptions {
             check_metrics: CheckMetrics::default(),
             delivery_metrics: DeliveryMetrics::default(),
             feed_metrics: FeedMetrics::default(),
-            segment_cache: SegmentCache::for_limit(self.memory_limit.unwrap_or(0)),
+            segment_cache: SegmentCache::for_limit(options.memory_limit.unwrap_or(0)),
             demand: ListDemand::default(),
             families: KnownFamilies::default(),
-            local_replicas: None,
-            options: self,
+            options,
         }
-    }
-}
-
-impl Mirrors {
-    /// Sets the interval of consistency checks.
-    #[must_use]
-    pub fn with_check_interval(self, check_interval: Duration) -> Self {
-        Self { options: MirrorOptions { check_interval, ..self.options }, ..self }
-    }
-
-    /// Sets the proof timeout, after which a request is passed through. The default is 3 s.
-    #[must_use]
-    pub fn with_proof_timeout(self, proof_timeout: Duration) -> Self {
-        Self { options: MirrorOptions { proof_timeout: Some(proof_timeout), ..self.options }, ..self }
-    }
-
-    /// Sets upstream's compaction interval.
-    #[must_use]
-    pub fn with_compaction_interval(self, compaction_interval: Duration) -> Self {
-        Self { options: MirrorOptions { compaction_interval, ..self.options }, ..self }
-    }
-
-    /// Sets the idle timeout.
-    #[must_use]
-    pub fn with_idle_timeout(self, idle_timeout: Duration) -> Self {
-        Self { options: MirrorOptions { idle_timeout, ..self.options }, ..self }
-    }
-
-    /// Lets a proxy of shard nodes keep local replicas, while [`Self::run_local_replicas`] runs.
-    #[must_use]
-    pub fn with_local_replicas(self, options: LocalReplicaOptions) -> Self {
-        let local_replicas = match &self.backing {
-            Backing::Local { .. } => None,
-            Backing::Nodes(_) => LocalReplicas::new(options, self.lifecycle.clone()).map(Arc::new),
-        };
-        Self { local_replicas, ..self }
     }
 
     /// Starts and stops local replicas until dropped. Returns at once if there can be none.

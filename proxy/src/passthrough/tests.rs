@@ -18,6 +18,7 @@ use weir_upstream::{BoxError, RequestBody};
 
 use self::scripted::{RawClient, ScriptedUpstream, http2_client, start_proxy, text, within, within_a_second};
 use super::{MAX_BUFFERED_BYTES, PassedBody, Passthrough};
+use crate::drain::Drain;
 
 fn data(text: &str) -> Frame<Bytes> {
     Frame::data(Bytes::copy_from_slice(text.as_bytes()))
@@ -81,7 +82,7 @@ async fn the_trace_context_is_passed_on_also_by_a_read_on_the_clients_behalf() {
     within(client.send_request(request().body(text("")).unwrap())).await.unwrap();
     let forwarded = within(heads.recv()).await.unwrap();
     let apiserver = scripted::upstream(&lifecycle, urls).await;
-    let passthrough = Passthrough::new(apiserver.clone(), lifecycle.clone());
+    let passthrough = Passthrough::new(apiserver.clone(), lifecycle.clone(), Drain::new());
     let (parts, ()) = request().body(()).unwrap().into_parts();
     within(passthrough.get_as_client(&parts, "/api/v1/configmaps", "application/json")).await.unwrap();
     assert!(
@@ -247,7 +248,8 @@ async fn read_from(lifecycle: &Lifecycle, first: RequestBody) -> (ScriptedUpstre
     })
     .await;
     let urls = vec![upstream.url.clone()];
-    let passthrough = Passthrough::new(scripted::upstream(lifecycle, urls).await, lifecycle.clone());
+    let passthrough =
+        Passthrough::new(scripted::upstream(lifecycle, urls).await, lifecycle.clone(), Drain::new());
     let client = Request::get("/").body(()).unwrap().into_parts().0;
     let response =
         within(passthrough.get_as_client(&client, "/api/v1/configmaps", "application/json")).await.unwrap();

@@ -178,22 +178,27 @@ impl Fleet {
         (fleet, Backing::Nodes(peers))
     }
 
+    fn replicates_all(&self) -> bool {
+        self.config.replica_bytes.is_none() && are_all_replicated()
+    }
+
+    /// The options of the proxy's local replicas, if it has any.
+    pub(crate) fn local_replicas(&self, lifecycle: &Lifecycle) -> Option<LocalReplicaOptions> {
+        let config = &self.config;
+        let budget = if self.replicates_all() { usize::MAX } else { config.replica_bytes? };
+        let dialer = Dialer::new(config.certificates.of_proxy(), lifecycle.clone());
+        let mut options =
+            LocalReplicaOptions::new(budget, config.members(&config.addresses, lifecycle), dialer);
+        options.bounds = config.bounds;
+        Some(options)
+    }
+
     /// Starts the proxy's configured mirrors and its local replicas, and waits until the mirrors are ready.
     pub(crate) async fn start_mirrors(&self, mirrors: Mirrors, lifecycle: &Lifecycle) -> Arc<Mirrors> {
-        let config = &self.config;
-        let replicates_all = config.replica_bytes.is_none() && are_all_replicated();
-        let budget = if replicates_all { Some(usize::MAX) } else { config.replica_bytes };
-        let mut mirrors = mirrors;
-        if let Some(budget) = budget {
-            let dialer = Dialer::new(config.certificates.of_proxy(), lifecycle.clone());
-            let options =
-                LocalReplicaOptions::new(budget, config.members(&config.addresses, lifecycle), dialer);
-            mirrors = mirrors.with_local_replicas(options.with_window_bounds(config.bounds));
-        }
         let mirrors = Arc::new(mirrors);
         lifecycle.spawn_until_shutdown("local replicas", mirrors.clone().run_local_replicas());
         mirrors.start_configured().await.unwrap();
-        if replicates_all {
+        if self.replicates_all() {
             replicate_all(&mirrors).await;
         }
         mirrors

@@ -16,8 +16,7 @@ const OWN: &str = "/api/v1/namespaces/team-0/configmaps?watch=1&resourceVersion=
 /// Starts a world with this minimum re-check interval.
 async fn world(seed: u64, soonest: Duration) -> World {
     World::with(seed, |settings| {
-        settings.recheck_limits = RecheckLimits { soonest, ..RecheckLimits::default() };
-        settings.recheck_interval = soonest;
+        settings.recheck_limits = RecheckLimits { interval: soonest, soonest, ..RecheckLimits::default() };
         settings.before = with_bindings;
     })
     .await
@@ -152,7 +151,8 @@ async fn au07_subjects_of_a_deleted_binding_are_rechecked_first() {
 async fn au07_a_watch_ends_after_the_grace_period_when_rechecks_fail() {
     let unanswered = Duration::from_secs(3);
     let world = World::with(74, |settings| {
-        let limits = RecheckLimits { soonest: Duration::from_millis(100), unanswered };
+        let limits =
+            RecheckLimits { soonest: Duration::from_millis(100), unanswered, ..RecheckLimits::default() };
         settings.recheck_limits = limits;
     })
     .await;
@@ -170,9 +170,7 @@ async fn au07_a_watch_ends_after_the_grace_period_when_rechecks_fail() {
 #[tokio::test(start_paused = true)]
 async fn au07_rechecks_stay_within_their_rate_limit() {
     let world = World::with(75, |settings| {
-        let limits = RecheckLimits { soonest: Duration::from_millis(10), ..RecheckLimits::default() };
-        settings.recheck_limits = limits;
-        settings.recheck_interval = limits.soonest;
+        settings.recheck_limits.interval = Duration::from_millis(10);
         settings.recheck_qps = 5;
     })
     .await;

@@ -25,20 +25,24 @@ use weir_daemon::clients::{ClientPort, ClientTls, ListenerCertificate};
 use weir_daemon::memory_pressure::MemoryPressure;
 use weir_daemon::reload::ReloadMetrics;
 use weir_daemon::{Lifecycle, StopCause};
-use weir_proxy::auth::{Authorizer, PodReader, RbacReader, RecheckLimits, Rechecks, UpstreamAuthorizers};
+use weir_proxy::auth::{
+    Authorizer, AuthorizerOptions, PodReader, RbacReader, RecheckLimits, Rechecks, UpstreamAuthorizers,
+};
 use weir_proxy::drain::Drain;
 use weir_proxy::flow_control::{ClientLimiter, ClientLimits};
 use weir_proxy::handler::Proxy;
 use weir_proxy::mirror::Mirror;
 use weir_proxy::mirror::compaction::COMPACTION_INTERVAL;
 use weir_proxy::mirror::consistency::CHECK_INTERVAL;
-use weir_proxy::mirror::registry::{Backing, IDLE_TIMEOUT, MirrorState, Mirrors};
+use weir_proxy::mirror::registry::{Backing, MirrorState, Mirrors};
 use weir_proxy::observe::Observer;
 use weir_proxy::passthrough::Passthrough;
 use weir_proxy::server::accept::ConnectionLimits;
-use weir_proxy::server::{HEADER_TIMEOUT, Server as ProxyServer, WRITE_TIMEOUT};
+use weir_proxy::server::{HEADER_TIMEOUT, Server as ProxyServer, ServerOptions, WRITE_TIMEOUT};
 use weir_proxy::shard_prefix::ResourceNames;
-use weir_proxy::{DEFAULT_DIRECT_READS, DEFAULT_RECHECK_RATE, MirrorOptions, ProxyOptions, RECHECK_INTERVAL};
+use weir_proxy::{
+    DEFAULT_DIRECT_READS, DEFAULT_RECHECK_RATE, IDLE_TIMEOUT, MirrorOptions, ProxyOptions, ProxyParts,
+};
 use weir_shard_node::feed::freshness::tick::TickNamespace;
 use weir_sim::{Churn, ChurnShape, ClusterConfig, PolicyRule, RequestLine, Sim, SimConfig, User};
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
@@ -120,8 +124,6 @@ pub(crate) struct Settings {
     pub(crate) authorizers: UpstreamAuthorizers,
     /// The timing of authorization re-checks.
     pub(crate) recheck_limits: RecheckLimits,
-    /// The time between two re-checks without a cause.
-    pub(crate) recheck_interval: Duration,
     /// The most re-checks per second.
     pub(crate) recheck_qps: u32,
     /// The audited resource. Events go to [`World::audit_log`].
@@ -161,7 +163,7 @@ pub(crate) struct World {
 }
 
 /// The inputs of a world's proxy.
-struct ProxyParts<'a> {
+struct ProxyInputs<'a> {
     mirrors: &'a Arc<Mirrors>,
     memory_pressure: &'a MemoryPressure,
     clients: &'a ClientLimiter,
@@ -212,7 +214,6 @@ impl Settings {
             has_relays: false,
             recheck_limits: RecheckLimits::default(),
             authorizers: UpstreamAuthorizers::Auto,
-            recheck_interval: RECHECK_INTERVAL,
             recheck_qps: DEFAULT_RECHECK_RATE.get(),
             audited: None,
             webhook: None,
@@ -252,14 +253,20 @@ impl Settings {
         options: &UpstreamOptions,
         lifecycle: &Lifecycle,
     ) -> (Option<Fleet>, Arc<Mirrors>) {
-        let build = |backing| self.mirror_options().build(upstream.clone(), lifecycle.clone(), backing);
+        let build = |backing, local_replicas| {
+            let options = MirrorOptions { local_replicas, ..self.mirror_options() };
+            Mirrors::new(upstream.clone(), lifecycle.clone(), backing, options)
+        };
         if self.topology == Topology::Nodes {
             let (fleet, backing) = Fleet::start(self, options, lifecycle).await;
-            let mirrors = timeout(TIMEOUT, fleet.start_mirrors(build(backing), lifecycle)).await;
+            let mirrors = build(backing, fleet.local_replicas(lifecycle));
+            let mirrors = timeout(TIMEOUT, fleet.start_mirrors(mirrors, lifecycle)).await;
             return (Some(fleet), mirrors.expect("mirrors ready in time"));
         }
-        let mirrors =
-            Arc::new(build(Backing::Local { shards: self.shards, bounds: self.bounds, tick: self.tick() }));
+        let mirrors = Arc::new(build(
+            Backing::Local { shards: self.shards, bounds: self.bounds, tick: self.tick() },
+            None,
+        ));
         timeout(TIMEOUT, mirrors.start_configured()).await.expect("mirrors ready in time").unwrap();
         (None, mirrors)
     }
@@ -267,33 +274,36 @@ impl Settings {
     /// Starts the proxy with authorization, auditing and metrics.
     fn serve(
         &self,
-        parts: ProxyParts<'_>,
+        parts: ProxyInputs<'_>,
         directory: &Directory,
         pki: &Pki,
         lifecycle: &Lifecycle,
     ) -> (Server, Metrics) {
-        let ProxyParts { mirrors, memory_pressure, clients, upstream } = parts;
+        let ProxyInputs { mirrors, memory_pressure, clients, upstream } = parts;
         let (audit, audited) = self.audit(directory, lifecycle);
-        let authorizer = Authorizer::new(upstream.clone())
-            .with_audit_policy(audited)
-            .with_upstream_authorizers(self.authorizers)
-            .with_recheck_limits(self.recheck_limits)
-            .with_recheck_interval(self.recheck_interval);
+        let options = AuthorizerOptions {
+            upstream_authorizers: self.authorizers,
+            rechecks: self.recheck_limits,
+            audit_policy: Some(audited),
+            ..AuthorizerOptions::default()
+        };
+        let authorizer = Authorizer::new(upstream.clone(), options);
         spawn_authorization(&authorizer, self.recheck_qps, &upstream, mirrors, lifecycle);
         let metrics = Metrics::new("tests", lifecycle);
-        let passthrough = Passthrough::new(upstream.clone(), lifecycle.clone());
+        let passthrough = Passthrough::new(upstream.clone(), lifecycle.clone(), Drain::new());
         let Self { grace, direct_reads, fallback_watches, .. } = *self;
         let options = ProxyOptions { fallback_watches, direct_reads, grace, ..ProxyOptions::default() };
-        let proxy = options.build(mirrors.clone(), authorizer.clone(), passthrough, Drain::new());
-        let proxy = match self.resource_names.clone() {
-            Some(names) => proxy.with_resource_names(names),
-            None => proxy,
+        let parts = ProxyParts {
+            mirrors: mirrors.clone(),
+            authorizer: authorizer.clone(),
+            passthrough,
+            clients: clients.clone(),
+            memory_pressure: memory_pressure.clone(),
+            audit: audit.clone(),
+            observer: self.observer.clone(),
+            resource_names: self.resource_names.clone(),
         };
-        let proxy = proxy
-            .with_observer(self.observer.clone())
-            .with_memory_pressure(memory_pressure.clone())
-            .with_client_limits(clients.clone())
-            .with_audit(audit.clone());
+        let proxy = Proxy::new(parts, options);
         let server = metrics.with_registry(|registry| {
             authorizer.register(registry);
             upstream.register(registry);
@@ -309,10 +319,13 @@ impl Settings {
         let tls = ClientTls::new(ListenerCertificate::Loopback, client_ca).unwrap();
         let port = ClientPort::bind("127.0.0.1:0".parse().unwrap(), tls.clone()).unwrap();
         let server = Server::new(port.local_address(), tls.ca_pem().unwrap());
-        let proxy = ProxyServer::new(Arc::new(proxy), lifecycle.clone());
-        let proxy =
-            proxy.with_connection_limits(self.connection_limits).with_header_timeout(self.header_timeout);
-        let proxy = proxy.with_write_timeout(self.write_timeout).with_goaway_chance(self.goaway_chance);
+        let options = ServerOptions {
+            limits: self.connection_limits,
+            header_timeout: self.header_timeout,
+            write_timeout: self.write_timeout,
+            goaway_chance: Some(self.goaway_chance),
+        };
+        let proxy = ProxyServer::new(Arc::new(proxy), lifecycle.clone(), options);
         proxy.register(registry);
         lifecycle.spawn_critical("listener", proxy.run(port));
         server
@@ -390,7 +403,7 @@ impl World {
         let (fleet, mirrors) = Box::pin(settings.start_mirrors(&upstream, &options, &lifecycle)).await;
         let (memory_pressure, clients) = (MemoryPressure::default(), ClientLimiter::new(settings.limits));
         let parts =
-            ProxyParts { mirrors: &mirrors, memory_pressure: &memory_pressure, clients: &clients, upstream };
+            ProxyInputs { mirrors: &mirrors, memory_pressure: &memory_pressure, clients: &clients, upstream };
         let (server, metrics) = settings.serve(parts, &directory, &pki, &lifecycle);
         let client =
             Client::new(server, ADMIN, tasks.clone()).repeating(Repeats::of(settings.observer.clone()));

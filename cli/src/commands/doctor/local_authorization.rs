@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
-use weir_proxy::auth::{Authorizer, RbacReader, UpstreamAuthorizers};
+use weir_proxy::auth::{Authorizer, AuthorizerOptions, RbacReader, UpstreamAuthorizers};
 use weir_upstream::Upstream;
 
 use super::report::Check;
@@ -13,7 +13,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(super) async fn check(upstream: &Upstream, authorizers: UpstreamAuthorizers) -> Check {
-    let authorizer = Authorizer::new(upstream.clone()).with_upstream_authorizers(authorizers);
+    let options = AuthorizerOptions { upstream_authorizers: authorizers, ..AuthorizerOptions::default() };
+    let authorizer = Authorizer::new(upstream.clone(), options);
     let reader = RbacReader::new(upstream.clone(), authorizer.clone(), "doctor");
     let settled = async {
         loop {

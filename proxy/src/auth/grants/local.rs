@@ -121,7 +121,7 @@ impl WatchGrants {
             Some(Credential::Unwatched) => {
                 confirmed_at = authentication.sent_at;
                 let retry_at = grants.attempted_at.map(|at| at.max(confirmed_at) + self.limits.soonest);
-                let due_at = retry_at.unwrap_or(confirmed_at + self.interval);
+                let due_at = retry_at.unwrap_or(confirmed_at + self.limits.interval);
                 is_rescheduled = state.schedule_authentication(caller_key, due_at);
             }
         }

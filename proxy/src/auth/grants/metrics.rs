@@ -77,7 +77,7 @@ impl GrantCollector {
     fn period(&self, reviews: usize) -> f64 {
         let rate = self.rate.load(Ordering::Relaxed).max(1);
         let round = Duration::from_secs(reviews as u64) / rate;
-        round.max(self.grants.interval).as_secs_f64()
+        round.max(self.grants.limits.interval).as_secs_f64()
     }
 }
 

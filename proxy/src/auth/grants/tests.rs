@@ -29,7 +29,8 @@ fn caller(token: &str) -> Caller {
 impl Fixture {
     fn new() -> Self {
         let decisions = DecisionCache::new(DecisionLimits::default(), DecisionMetrics::default());
-        let grants = Arc::new(WatchGrants::new(RecheckLimits::default()));
+        let limits = RecheckLimits::default();
+        let grants = Arc::new(WatchGrants::new(RecheckLimits { interval: limits.soonest, ..limits }));
         Self { grants, decisions, now: Instant::now() }
     }
 

@@ -23,7 +23,8 @@ use crate::auth::local::pods::{Pod, PodIndex};
 use crate::auth::local::{LocalAuthorizer, Probe, Reload, Revoked};
 use crate::hub::follow::{HubFollower, Next};
 use crate::mirror::Mirror;
-use crate::mirror::registry::{IDLE_TIMEOUT, MirrorState, Mirrors};
+use crate::mirror::options::IDLE_TIMEOUT;
+use crate::mirror::registry::{MirrorState, Mirrors};
 
 /// The interval for checking the mirror's health and progress.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);

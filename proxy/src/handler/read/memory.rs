@@ -31,7 +31,7 @@ impl MirrorRead<'_> {
 
     async fn permit_after_grace(&self, scope: &ReadScope) -> Result<FallbackPermit, Rejection> {
         let deadline = self.context.wait_deadline();
-        sleep(self.proxy.grace).await;
+        sleep(self.proxy.options.grace).await;
         if !self.proxy.needs_mirror(self.context).await
             && let Ok(permit) = self.queue_for_permit(scope).await
         {

@@ -54,7 +54,7 @@ impl MirrorRead<'_> {
             };
         }
         if matches!(outcome, WatchOutcome::Pass(Pass::TooOld)) {
-            let grace = sleep(GAP_GRACE_PERIODS * self.proxy.grace);
+            let grace = sleep(GAP_GRACE_PERIODS * self.proxy.options.grace);
             tokio::select! {
                 biased;
                 is_known = Box::pin(self.learn_gap(&request)) => if is_known {

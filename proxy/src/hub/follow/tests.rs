@@ -15,6 +15,7 @@ use weir_shard_node::shard::cell::ShardCell;
 use super::*;
 use crate::hub::delivery::DeliveryMetrics;
 use crate::hub::fanout::Fanout;
+use crate::hub::fanout::MAX_EVENT_DELAY;
 use crate::shards::Shards;
 
 /// A ConfigMap mirror on one node.
@@ -34,7 +35,7 @@ impl TestMirror {
         let resource = GroupVersionResource::new("", "v1", "configmaps");
         let schema = ObjectSchema::new(FieldTable::of(&resource, None).unwrap()).unwrap();
         let node = Arc::new(ShardCell::new(SlotSet::of_shard(0, 1), WindowBounds::default()));
-        let fanout = Arc::new(Fanout::new(Shards::local(vec![node.clone()])));
+        let fanout = Arc::new(Fanout::new(Shards::local(vec![node.clone()]), None, MAX_EVENT_DELAY));
         let mut tasks = JoinSet::new();
         tasks.spawn(fanout.clone().run());
         let mirror = Self { schema, node, fanout, _tasks: tasks };

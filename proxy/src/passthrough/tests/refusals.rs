@@ -7,6 +7,7 @@ use weir_daemon::Lifecycle;
 use super::scripted::{
     RawClient, ScriptedUpstream, bind, http2_client, serve, start_proxy, text, upstream, within,
 };
+use crate::drain::Drain;
 use crate::passthrough::Passthrough;
 
 /// Sends one HTTP/1.1 request and returns the response's headers and body.
@@ -109,7 +110,7 @@ async fn a_looped_request_is_rejected() {
     let lifecycle = Lifecycle::new();
     let (listener, address) = bind().await;
     let itself = upstream(&lifecycle, vec![format!("http://{address}").parse().unwrap()]).await;
-    serve(&lifecycle, listener, Passthrough::new(itself, lifecycle.clone()));
+    serve(&lifecycle, listener, Passthrough::new(itself, lifecycle.clone(), Drain::new()));
     let (head, body) = send(address, "GET /api/v1/pods").await;
     assert!(head.starts_with("HTTP/1.1 508 Loop Detected\r\n"), "{head}");
     assert!(body.contains(r#""reason":"LoopDetected""#), "{body}");

@@ -32,6 +32,7 @@ use tokio_rustls::TlsAcceptor;
 use weir_daemon::{Lifecycle, tls::ServerTls};
 use weir_upstream::{BoxError, Origin, RequestBody, TaskExecutor, Upstream, UpstreamOptions};
 
+use crate::drain::Drain;
 use crate::pass::Pass;
 use crate::passthrough::{ConnectionPermits, Passthrough, boxed_body};
 
@@ -206,7 +207,7 @@ pub(super) async fn upstream(lifecycle: &Lifecycle, urls: Vec<http::Uri>) -> Ups
 /// The passthrough in front of these upstreams, speaking HTTP/1.1 or HTTP/2 by prior knowledge.
 pub(super) async fn start_proxy(lifecycle: &Lifecycle, urls: Vec<http::Uri>) -> SocketAddr {
     let (listener, address) = bind().await;
-    let passthrough = Passthrough::new(upstream(lifecycle, urls).await, lifecycle.clone());
+    let passthrough = Passthrough::new(upstream(lifecycle, urls).await, lifecycle.clone(), Drain::new());
     serve(lifecycle, listener, passthrough);
     address
 }

@@ -16,6 +16,7 @@ use weir_daemon::{Lifecycle, StopCause};
 use super::scripted::{
     RawClient, ScriptedUpstream, serve_with_permits, start_proxy, text, within, within_a_second,
 };
+use crate::drain::Drain;
 use crate::passthrough::{Passthrough, tunnel::CLOSE_TIMEOUT, tunnel::relay};
 
 const EXEC_REQUEST: &str = concat!(
@@ -153,7 +154,7 @@ async fn stopping_the_process_ends_tunnels() {
     let front_lifecycle = Lifecycle::new();
     let (listener, address) = super::scripted::bind().await;
     let to = super::scripted::upstream(&lifecycle, vec![upstream.url.clone()]).await;
-    super::scripted::serve(&front_lifecycle, listener, Passthrough::new(to, lifecycle.clone()));
+    super::scripted::serve(&front_lifecycle, listener, Passthrough::new(to, lifecycle.clone(), Drain::new()));
     let mut client = RawClient::connect(address).await;
     client.write(EXEC_REQUEST).await;
     client.head().await;
@@ -172,7 +173,12 @@ async fn a_tunnel_keeps_its_connections_permits_until_it_closes() {
     let to = super::scripted::upstream(&lifecycle, vec![upstream.url.clone()]).await;
     let permits = Arc::new(());
     let permits_in_use = || Arc::strong_count(&permits) - 2;
-    serve_with_permits(&lifecycle, listener, permits.clone(), Passthrough::new(to, lifecycle.clone()));
+    serve_with_permits(
+        &lifecycle,
+        listener,
+        permits.clone(),
+        Passthrough::new(to, lifecycle.clone(), Drain::new()),
+    );
     assert_eq!(permits_in_use(), 0);
     let mut client = RawClient::connect(address).await;
     client.write(EXEC_REQUEST).await;

@@ -12,7 +12,7 @@ use weir_core::{History, Object, ResourceVersion};
 use weir_proto::session::{Attached, FlushEntry, UnmirroredReason};
 
 use super::*;
-use crate::hub::fanout::Fanout;
+use crate::hub::fanout::{Fanout, MAX_EVENT_DELAY};
 use crate::link::Link;
 use crate::merge::NodeIndex;
 use crate::shards::Shards;
@@ -95,7 +95,7 @@ impl Fixture {
         let (peers, lifecycle) = peers(1);
         let honest_node = Node::start();
         let hostile = Node::start();
-        let fanout = Arc::new(Fanout::new(Shards::new(vec![SlotSet::ALL])));
+        let fanout = Arc::new(Fanout::new(Shards::new(vec![SlotSet::ALL]), None, MAX_EVENT_DELAY));
         lifecycle.spawn_critical("fan-out", fanout.clone().run());
         peers.set_members(&[honest_node.address.clone(), hostile.address.clone()]);
         for peer in peers.all() {

@@ -17,7 +17,7 @@ use weir_shard_node::shard::cell::ShardCell;
 
 use super::*;
 use crate::drain::Drain;
-use crate::hub::fanout::Fanout;
+use crate::hub::fanout::{Fanout, MAX_EVENT_DELAY};
 use crate::shards::Shards;
 use weir_core::Object;
 use weir_core::mirror::JsonForm;
@@ -60,12 +60,16 @@ impl Fixture {
 
     /// Creates a mirror of `listed` objects at revision `listed`.
     async fn of(listed: u64) -> Self {
+        Self::paced(listed, MAX_EVENT_DELAY).await
+    }
+
+    async fn paced(listed: u64, max_event_delay: Duration) -> Self {
         let id = MirrorId::json("", "v1", "configmaps");
         let schema = ObjectSchema::new(FieldTable::of(&id.resource, None).unwrap()).unwrap();
         let (kind, is_namespaced, form) = ("ConfigMap".into(), true, JsonForm::BuiltIn);
         let spec = MirrorSpec { id, kind, is_namespaced, form, schema: Arc::new(schema) };
         let node = Arc::new(ShardCell::new(SlotSet::of_shard(0, 1), WindowBounds::default()));
-        let fanout = Arc::new(Fanout::new(Shards::local(vec![node.clone()])));
+        let fanout = Arc::new(Fanout::new(Shards::local(vec![node.clone()]), None, max_event_delay));
         let mut tasks = JoinSet::new();
         tasks.spawn(fanout.clone().run());
         let fixture = Self { listed, spec, node, fanout, drain: Drain::new(), _tasks: tasks };

@@ -56,8 +56,7 @@ async fn a_busy_hub_delays_events_by_its_number_of_watches() {
     for (watches, limit, expected) in
         [(1, 100, 0), (80, 100, 18), (400, 100, 90), (900, 100, 100), (900, 0, 0)]
     {
-        let fixture = Fixture::listed().await;
-        fixture.fanout.set_max_event_delay(Duration::from_millis(limit));
+        let fixture = Fixture::paced(LISTED, Duration::from_millis(limit)).await;
         let mut stream = fixture.watch(WatchKind::Changes).await;
         let everything = Arc::new(Interest::everything());
         let _others: Vec<_> = (1..watches).map(|_| fixture.fanout.follow(&everything)).collect();
