@@ -3,6 +3,7 @@
 //! * `route` finds the mirror of a read, with `loading`. Each step returns a `verdict`.
 //! * `read` serves from a mirror, with [`get`], [`list`] and [`watch`]. `consistent_get` decides for its gets.
 //! * `fallback` decides on every read that no mirror serves. `slow_review` sends reads there early.
+//!   `place` takes their permits.
 //! * `delegate` passes a request through, with `upstream_watch`. `handover` moves a watch back to its mirror.
 //! * `sharded` applies a shard prefix, and knows which shard selectors only a mirror can serve.
 
@@ -16,6 +17,7 @@ pub mod list;
 mod loading;
 pub(crate) mod options;
 pub(crate) mod outcome;
+mod place;
 mod read;
 mod reader;
 mod route;

@@ -5,7 +5,6 @@
 //! because the apiserver's watch cache may reach further back, and scripts would fail on 410.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use http::Response;
 use weir_core::options::WatchIntent;
@@ -13,13 +12,14 @@ use weir_core::{ResourceVersion, Status};
 
 use super::handover::Handover;
 use super::outcome::{Delegation, Outcome};
+use super::place::Alternative;
 use super::read::with_warnings;
 use super::sharded::filter_for;
 use super::verdict::{Access, Admission};
 use super::{Proxy, RequestContext};
 use crate::auth::{NoPermit, Permit};
-use crate::flow_control::fallback::{FallbackLimiter, FallbackPermit, ListSize};
-use crate::flow_control::{FlowControl, Rejection};
+use crate::flow_control::FlowControl;
+use crate::flow_control::fallback::ListSize;
 use crate::mirror::Mirror;
 use crate::mirror::registry::MirrorState;
 use crate::pass::Pass;
@@ -65,8 +65,10 @@ impl Proxy {
         let limiter = if is_known_caller { fallback } else { unaccepted };
         let permit = match admission {
             Admission::Free => None,
-            Admission::Limited(size) => Some(context.admit(limiter, size).await?),
-            Admission::PresumedLarge => Some(context.admit_as_large(limiter).await?),
+            Admission::Limited(size) => Some(context.take_place(limiter, size, Alternative::None).await?),
+            Admission::PresumedLarge => {
+                Some(context.take_place(limiter, ListSize::Large, Alternative::Review).await?)
+            }
             Admission::Admitted(permit) => Some(permit),
         };
         let may_move = context.request.is_watch() && permit.is_some() && !is_expired;
@@ -117,18 +119,5 @@ impl Proxy {
             return None;
         };
         Some((mirror, after))
-    }
-}
-
-impl RequestContext<'_> {
-    /// Takes the permits of a read. Initial events, and a list that is not known to be large, wait for theirs.
-    async fn admit(self, limiter: &FallbackLimiter, size: ListSize) -> Result<FallbackPermit, Rejection> {
-        if self.request.is_watch() {
-            return self.queue_watch(limiter, limiter.watch(self.guard.client())?).await;
-        }
-        match limiter.list(size, self.guard.client()) {
-            Err(_) if size != ListSize::Large => self.queue_list(limiter, size, Duration::ZERO).await,
-            permit => permit,
-        }
     }
 }

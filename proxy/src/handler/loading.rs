@@ -14,9 +14,10 @@ use tokio::time::{Instant, sleep, timeout_at};
 use weir_core::MirrorId;
 use weir_core::options::{WatchIntent, request_timeout};
 
+use super::place::Alternative;
 use super::{Proxy, RequestContext};
 use crate::flow_control::Rejection;
-use crate::flow_control::fallback::{FallbackLimiter, FallbackPermit, ListKey, ListSize};
+use crate::flow_control::fallback::{FallbackPermit, ListSize};
 use crate::mirror::registry::MirrorState;
 
 /// The grace periods of a WatchList of a whole resource. Upstream would repeat the work that it does for the feed.
@@ -44,7 +45,7 @@ impl Proxy {
         context: RequestContext<'_>,
         id: &MirrorId,
     ) -> Result<FallbackPermit, Rejection> {
-        let RequestContext { request, guard, .. } = context;
+        let request = context.request;
         let limiter = &self.flow_control.fallback;
         let is_informer =
             request.reads_everything() && request.query.get("sendInitialEvents") == Some("true");
@@ -57,52 +58,25 @@ impl Proxy {
                 if self.needs_mirror(context).await {
                     return pending().await;
                 }
-                if !request.is_watch() {
-                    return context.queue_list(limiter, size, Duration::ZERO).await;
-                }
-                let Some(watch) = limiter.brief_watch(guard.client()) else { return pending().await };
-                context.queue_watch(limiter, watch).await
+                context
+                    .take_place(
+                        limiter,
+                        size,
+                        Alternative::Load { takes_free_place: false, delay: Duration::ZERO },
+                    )
+                    .await
             };
             return timeout_at(context.wait_deadline(), permit).await.map_err(|_| limiter.reject_list())?;
         }
         // Upstream is printing the same rows for the feed.
         let is_whole_table = id.representation.has_columns() && request.reads_everything();
-        if !is_whole_table && let Ok(permit) = limiter.list(size, guard.client()) {
-            return Ok(permit);
-        }
-        context.queue_list(limiter, size, grace).await
+        context
+            .take_place(limiter, size, Alternative::Load { takes_free_place: !is_whole_table, delay: grace })
+            .await
     }
 }
 
 impl RequestContext<'_> {
-    /// Waits for `delay`, and then for a list permit.
-    pub(super) async fn queue_list(
-        &self,
-        limiter: &FallbackLimiter,
-        size: ListSize,
-        delay: Duration,
-    ) -> Result<FallbackPermit, Rejection> {
-        let _waiting = limiter.admit_to_queue(self.guard.client())?;
-        let permit = async {
-            sleep(delay).await;
-            limiter.wait_for_list(size, ListKey::of(self.request), self.guard).await
-        };
-        timeout_at(self.wait_deadline(), permit).await.map_err(|_| limiter.reject_list())
-    }
-
-    /// Adds a list permit to that of a `watch`, if it has initial events.
-    pub(super) async fn queue_watch(
-        &self,
-        limiter: &FallbackLimiter,
-        watch: FallbackPermit,
-    ) -> Result<FallbackPermit, Rejection> {
-        let Self { request, guard, .. } = *self;
-        let Some(WatchIntent::State { .. }) = self.watch_intent() else { return Ok(watch) };
-        let size = if request.reads_everything() { ListSize::Large } else { ListSize::guess(request) };
-        let list = timeout_at(self.wait_deadline(), limiter.wait_for_list(size, ListKey::of(request), guard));
-        Ok(watch.with_initial_events(list.await.map_err(|_| limiter.reject_list())?))
-    }
-
     /// The rest of the client's `timeout`. client-go sends it with a watch too, and gives up after it.
     pub(super) fn time_left(&self) -> Duration {
         let timeout = request_timeout(&self.request.query, Duration::MAX).unwrap_or(Duration::MAX);

@@ -24,9 +24,10 @@ use crate::shards::item::Transfer;
 
 /// A page of up to so many objects travels whole from shard nodes, which takes one round trip.
 const SHORT_PAGE_OBJECTS: u64 = 64;
-/// The number of objects, or of bytes, at which a list is large for the fallback limiter.
-const LARGE_LIST_OBJECTS: usize = 1_000;
-const LARGE_LIST_BYTES: u64 = 64 << 20;
+/// The number of objects, or of bytes, at which a list takes so much of a healthy apiserver's memory that the fallback
+/// limiter passes only one at a time.
+const ONE_AT_A_TIME_OBJECTS: usize = 1_000;
+const ONE_AT_A_TIME_BYTES: u64 = 64 << 20;
 /// The wait for upstream to say whether it has compacted a revision. The mirror then serves the list.
 const COMPACTION_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -151,20 +152,20 @@ impl MirrorRead<'_> {
         if scope.interest.scope.is_one_object(self.mirror.spec().is_namespaced) {
             return ListSize::Object;
         }
-        let is_page = intent.limit.is_some_and(|limit| limit.get() < LARGE_LIST_OBJECTS as u64);
+        let is_page = intent.limit.is_some_and(|limit| limit.get() < ONE_AT_A_TIME_OBJECTS as u64);
         let (false, ListScope::Collection, Some(newest)) = (is_page, scope.reach, self.mirror.newest())
         else {
             return ListSize::Small;
         };
         let scope = Scope { namespace: scope.namespace.clone(), name: None };
         let everything = Arc::new(Interest::all_of(scope));
-        let counted = self.mirror.shards().count_from(&everything, newest, None, LARGE_LIST_OBJECTS).await;
+        let counted = self.mirror.shards().count_from(&everything, newest, None, ONE_AT_A_TIME_OBJECTS).await;
         if counted.is_ok_and(is_large) { ListSize::Large } else { ListSize::Small }
     }
 }
 
 fn is_large(list: ObjectCount) -> bool {
-    list.objects >= LARGE_LIST_OBJECTS || list.list_bytes >= LARGE_LIST_BYTES
+    list.objects >= ONE_AT_A_TIME_OBJECTS || list.list_bytes >= ONE_AT_A_TIME_BYTES
 }
 
 #[cfg(test)]
@@ -174,9 +175,9 @@ mod tests {
     #[test]
     fn a_list_is_large_by_its_objects_or_by_its_bytes() {
         for (objects, list_bytes, expected) in [
-            (LARGE_LIST_OBJECTS - 1, LARGE_LIST_BYTES - 1, false),
-            (LARGE_LIST_OBJECTS, 100_000, true),
-            (64, LARGE_LIST_BYTES, true),
+            (ONE_AT_A_TIME_OBJECTS - 1, ONE_AT_A_TIME_BYTES - 1, false),
+            (ONE_AT_A_TIME_OBJECTS, 100_000, true),
+            (64, ONE_AT_A_TIME_BYTES, true),
         ] {
             let list = ObjectCount { objects, list_bytes };
             assert_eq!(is_large(list), expected, "{list:?}");

@@ -4,16 +4,15 @@
 //! fallback limiter, with which it is passed through. A list whose `shardSelector` needs a mirror waits only
 //! for the memory.
 
-use std::time::Duration;
-
 use tokio::time::{sleep, sleep_until};
 use weir_core::Status;
 use weir_core::options::{Freshness, ListAt, ListIntent};
 
 use super::MirrorRead;
 use crate::flow_control::Rejection;
-use crate::flow_control::fallback::{FallbackPermit, ListSize};
+use crate::flow_control::fallback::FallbackPermit;
 use crate::freshness::scope::ReadScope;
+use crate::handler::place::Alternative;
 use crate::handler::verdict::Verdict;
 use crate::pass::Pass;
 
@@ -45,18 +44,6 @@ impl MirrorRead<'_> {
         let limiter = &self.proxy.flow_control.fallback;
         let size =
             self.estimate_size(scope, &ListIntent { at: ListAt::Latest(Freshness::Any), limit: None }).await;
-        if self.context.request.is_watch() {
-            let watch = limiter.watch(self.context.guard.client())?;
-            if size != ListSize::Large {
-                return self.context.queue_watch(limiter, watch).await;
-            }
-            return Ok(
-                watch.with_initial_events(self.context.queue_list(limiter, size, Duration::ZERO).await?)
-            );
-        }
-        match self.upstream_list_permit(size) {
-            Ok(permit) => Ok(permit),
-            Err(_) => self.context.queue_list(limiter, size, Duration::ZERO).await,
-        }
+        self.context.take_place(limiter, size, Alternative::Memory).await
     }
 }
