@@ -167,7 +167,7 @@ impl Lister {
         };
         let verified = self.writer.verify(|expected| expected.check_list(&read, scope, freshness)).await;
         verified.map_err(|violation| self.endpoint.violation_error(&path, violation))?;
-        Ok(Outcome::Answered { latency: at.saturating_duration_since(since), at, bytes, wire_bytes })
+        Ok(Outcome::Succeeded { latency: at.saturating_duration_since(since), at, bytes, wire_bytes })
     }
 
     /// Fetches all pages of a list sequentially.

@@ -65,8 +65,9 @@ impl Meter {
         options: &MeterOptions,
         known: &mut IdleCosts,
     ) -> Result<Self, RunError> {
-        let manner = ClientOptions { connections: 1, encoding: Encoding::Identity, ..endpoint.manner };
-        let client = LoadClient::new(endpoint.target.clone(), manner, endpoint.lifecycle.clone());
+        let client_options =
+            ClientOptions { connections: 1, encoding: Encoding::Identity, ..endpoint.client_options };
+        let client = LoadClient::new(endpoint.target.clone(), client_options, endpoint.lifecycle.clone());
         let subject = Mutex::new(Subject::identify(&client).await?);
         let mut meter = Self { options: options.clone(), subject, ..Self::default() };
         let twice = async || Ok([read_metrics(client.clone()).await?, read_metrics(client.clone()).await?]);

@@ -110,11 +110,11 @@ impl Profile {
     }
 
     async fn connect(&self, endpoint: &Endpoint) -> Result<Vec<LoadClient>, RunError> {
-        let wire = if self.is_http1 { HttpVersion::Http1 } else { endpoint.manner.wire };
+        let wire = if self.is_http1 { HttpVersion::Http1 } else { endpoint.client_options.wire };
         let in_flight = self.phases.iter().map(|phase| phase.in_flight).max().unwrap_or(1);
         let streams = if wire == HttpVersion::Http1 { in_flight.div_ceil(self.connections) } else { 1 };
-        let manner = ClientOptions { wire, connections: 1, encoding: Encoding::Gzip };
-        Endpoint { manner, ..endpoint.clone() }
+        let client_options = ClientOptions { wire, connections: 1, encoding: Encoding::Gzip };
+        Endpoint { client_options, ..endpoint.clone() }
             .separate_clients(self.connections, streams, &self.tokens)
             .await
     }
@@ -186,8 +186,8 @@ impl RequestKindTally {
     fn record(&mut self, outcome: &Outcome) {
         self.sent += 1;
         match *outcome {
-            Outcome::Answered { latency, at, bytes, wire_bytes } => {
-                self.tally.record(Outcome::Answered { latency, at, bytes, wire_bytes });
+            Outcome::Succeeded { latency, at, bytes, wire_bytes } => {
+                self.tally.record(Outcome::Succeeded { latency, at, bytes, wire_bytes });
             }
             Outcome::Failed(ref error) => self.tally.record_failure(error),
         }

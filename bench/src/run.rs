@@ -39,7 +39,7 @@ pub struct Endpoint {
     /// Where writes go, if two compared endpoints share one write target.
     pub writes: Option<Arc<WriteTarget>>,
     /// Connection options for its clients.
-    pub manner: ClientOptions,
+    pub client_options: ClientOptions,
     /// Owner of the generator's tasks.
     pub lifecycle: Lifecycle,
 }
@@ -148,13 +148,13 @@ const SCHEDULING_SLACK: Duration = Duration::from_millis(2);
 impl Endpoint {
     /// Creates a client with its own connections.
     pub fn client(&self) -> LoadClient {
-        LoadClient::new(self.target.clone(), self.manner, self.lifecycle.clone())
+        LoadClient::new(self.target.clone(), self.client_options, self.lifecycle.clone())
     }
 
     /// Creates a client for the write target, with its own connections.
     pub fn writing_client(&self) -> LoadClient {
         let target = self.writes.as_ref().map_or(&self.target, |writes| &writes.target);
-        LoadClient::new(target.clone(), self.manner, self.lifecycle.clone())
+        LoadClient::new(target.clone(), self.client_options, self.lifecycle.clone())
     }
 
     /// Current resource usage of the endpoint's processes, followed by those of [`WriteTarget`].
@@ -179,7 +179,10 @@ impl Endpoint {
 
     /// Creates a client with at least `connections` connections.
     pub fn client_with(&self, connections: usize) -> LoadClient {
-        let options = ClientOptions { connections: self.manner.connections.max(connections), ..self.manner };
+        let options = ClientOptions {
+            connections: self.client_options.connections.max(connections),
+            ..self.client_options
+        };
         LoadClient::new(self.target.clone(), options, self.lifecycle.clone())
     }
 
@@ -200,7 +203,10 @@ impl Endpoint {
         watches: usize,
         tokens: &[String],
     ) -> Result<Vec<LoadClient>, RunError> {
-        let options = ClientOptions { connections: self.manner.wire.connections_for(watches), ..self.manner };
+        let options = ClientOptions {
+            connections: self.client_options.wire.connections_for(watches),
+            ..self.client_options
+        };
         let targets = self.targets(tokens)?;
         let connect = |number: usize| {
             let client =

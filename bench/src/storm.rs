@@ -46,7 +46,7 @@ impl StormSettings {
         let audit_error = |error| RunError::Unfit(format!("cannot read the audit log: {error}"));
         let log = OptionFuture::from(self.audit_log.as_deref().map(AuditLog::from_now)).await;
         let log = log.transpose().map_err(audit_error)?;
-        let options = ClientOptions { connections: 1, ..endpoint.manner };
+        let options = ClientOptions { connections: 1, ..endpoint.client_options };
         let watch = |number: usize| {
             let client =
                 LoadClient::new(targets[number % targets.len()].clone(), options, endpoint.lifecycle.clone());

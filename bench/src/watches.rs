@@ -48,7 +48,7 @@ impl WatchSettings {
         let writer = endpoint.writer(self.kind).await?;
         let scopes = writer.with_expected(|expected| self.scopes(expected))?;
         endpoint.require_support(self.kind, &scopes[0]).await?;
-        let client = endpoint.client_with(endpoint.manner.wire.connections_for(self.count));
+        let client = endpoint.client_with(endpoint.client_options.wire.connections_for(self.count));
         let scopes = scopes.into_iter().cycle().take(self.count);
         let watches = scopes.map(|scope| WatchSpec::new(&client, &writer, scope)).collect();
         let watchers =

@@ -305,7 +305,7 @@ fn start_authorizer(
         upstream_authorizers: arguments.upstream_authorizers,
         rechecks: RecheckLimits {
             interval: arguments.recheck_interval,
-            unanswered: arguments.recheck_limit,
+            max_outage: arguments.recheck_limit,
             ..RecheckLimits::default()
         },
         // Only an audit event needs the reason that a review gives.

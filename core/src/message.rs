@@ -165,7 +165,7 @@ pub enum ToNode {
 pub enum FromNode {
     /// All events for the registered interests since the previous statement. It ends at the node's frontier
     /// for the mirror.
-    Said(Statement<Delivery>),
+    Statement(Statement<Delivery>),
     /// Acknowledges a registration. Events after `at` follow.
     Live {
         /// The registration.

@@ -54,7 +54,7 @@ pub struct MirrorFacts {
     pub warnings: Vec<Arc<str>>,
     /// Whether upstream's list had top-level or metadata fields unknown to weir, which a list served from the
     /// mirror would omit.
-    pub lists_say_more: bool,
+    pub has_unknown_list_fields: bool,
     /// The template for bookmark events.
     pub bookmark: BookmarkTemplate,
 }

@@ -25,7 +25,6 @@ static STREAKS: Mutex<Streaks> = Mutex::new(Streaks(BTreeMap::new()));
 
 /// An operation that is retried without a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Retried {
     /// Accepting connections.
     Accept,

@@ -91,7 +91,6 @@ pub struct ListStream {
 
 /// An error reading a list. The objects received before it are valid.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum SnapshotError {
     /// The node cannot be reached.
     #[error(transparent)]

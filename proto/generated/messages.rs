@@ -232,7 +232,7 @@ pub struct MirrorFacts {
     pub end_bookmark: ::core::option::Option<SplitObject>,
     /// Upstream's list has top-level or metadata fields that the feed does not know.
     #[prost(bool, tag = "5")]
-    pub lists_say_more: bool,
+    pub has_unknown_list_fields: bool,
 }
 /// An encoded object, split at the position of its resourceVersion.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -61,14 +61,14 @@ impl TryFrom<wire::MirrorSpec> for MirrorSpec {
 
 impl From<&MirrorFacts> for wire::MirrorFacts {
     fn from(facts: &MirrorFacts) -> Self {
-        let MirrorFacts { list_kind, warnings, lists_say_more, bookmark } = facts;
+        let MirrorFacts { list_kind, warnings, has_unknown_list_fields, bookmark } = facts;
         let cut = |SplitObject { head, tail }| Some(wire::SplitObject { head, tail });
         Self {
             list_kind: list_kind.to_string(),
             warnings: warnings.iter().map(ToString::to_string).collect(),
             bookmark: cut(bookmark.plain_parts().clone()),
             end_bookmark: cut(bookmark.end_parts().clone()),
-            lists_say_more: *lists_say_more,
+            has_unknown_list_fields: *has_unknown_list_fields,
         }
     }
 }
@@ -77,13 +77,14 @@ impl TryFrom<wire::MirrorFacts> for MirrorFacts {
     type Error = ProtocolError;
 
     fn try_from(facts: wire::MirrorFacts) -> Result<Self, ProtocolError> {
-        let wire::MirrorFacts { list_kind, warnings, bookmark, end_bookmark, lists_say_more } = facts;
+        let wire::MirrorFacts { list_kind, warnings, bookmark, end_bookmark, has_unknown_list_fields } =
+            facts;
         let plain = split_object(bookmark, "facts.bookmark")?;
         let end = split_object(end_bookmark, "facts.end_bookmark")?;
         Ok(Self {
             list_kind: text(&list_kind, "facts.list_kind")?,
             warnings: warnings.into_iter().map(Arc::from).collect(),
-            lists_say_more,
+            has_unknown_list_fields,
             bookmark: BookmarkTemplate::from_parts(plain, end),
         })
     }

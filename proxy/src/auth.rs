@@ -90,7 +90,7 @@ pub struct Permit {
     read: Option<Attributes>,
 }
 
-/// The reason why a request has no permit. Except for `Crowded`, the request is passed through.
+/// The reason why a request has no permit. Except for `QueueFull`, the request is passed through.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoPermit {
     /// The request has no bearer token or client certificate. It is anonymous or uses a method that weir does
@@ -105,14 +105,14 @@ pub enum NoPermit {
     Denied,
     /// Upstream is unreachable, or does not allow weir to review this caller.
     #[error("access review unavailable")]
-    Unasked,
+    Unavailable,
     /// The review was inconclusive because upstream is overloaded or failing.
     #[error("access review inconclusive")]
     Undecided,
     /// Too many reviews are queued, or reads wait for a reload. Passing the requests through would cause the herd that the review limiter
     /// prevents.
     #[error("too many queued access reviews")]
-    Crowded,
+    QueueFull,
 }
 
 /// The settings of an [`Authorizer`].
@@ -223,7 +223,7 @@ impl Authorizer {
             && self.has_grace_ended(&caller, info, verdict.at).boxed().await
         {
             self.decisions.evict(key).boxed().await;
-            return Err(NoPermit::Unasked);
+            return Err(NoPermit::Unavailable);
         }
         if verdict.reviewed == ReviewOutcome::Allowed && verdict.at > arrived_at {
             self.follow_pod_of(&caller);
@@ -232,7 +232,7 @@ impl Authorizer {
             ReviewOutcome::Allowed => Ok(self.reviewed_permit(key, caller, caller_key, info, verdict).await),
             ReviewOutcome::Denied | ReviewOutcome::DeniedNow => Err(NoPermit::Denied),
             ReviewOutcome::Undecided if !self.forbidden_warning.covers(&caller) => Err(NoPermit::Undecided),
-            ReviewOutcome::Undecided | ReviewOutcome::Unreachable => Err(NoPermit::Unasked),
+            ReviewOutcome::Undecided | ReviewOutcome::Unreachable => Err(NoPermit::Unavailable),
         }
     }
 
@@ -255,7 +255,7 @@ impl Authorizer {
                 .get_or_review(key, || caller_key, || this.review(key, &caller, &info).boxed())
                 .await
         };
-        self.run_review(key, permit, slow, review).await.ok_or(NoPermit::Unasked)
+        self.run_review(key, permit, slow, review).await.ok_or(NoPermit::Unavailable)
     }
 
     /// The permit for a verdict that allows the read.
@@ -343,7 +343,7 @@ impl Authorizer {
         match permit {
             None if !has_grace() => {
                 self.decision_metrics.count(DecisionSource::QueueTimeout);
-                Err(NoPermit::Crowded)
+                Err(NoPermit::QueueFull)
             }
             permit => Ok(permit),
         }

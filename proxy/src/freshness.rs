@@ -55,7 +55,7 @@ pub enum ProofFallback {
     /// upstream read the whole scope.
     UpstreamIfSmall,
     /// No fallback: wait as long as upstream would.
-    Nobody,
+    None,
 }
 
 /// The outcome when the mirror is not fresh enough.
@@ -143,7 +143,7 @@ async fn prove_consistent(
     };
     proved.ok_or_else(|| match fallback {
         ProofFallback::Upstream | ProofFallback::UpstreamIfSmall => NotFresh::Pass(Pass::Freshness),
-        ProofFallback::Nobody => NotFresh::Refuse(Box::new(unproved())),
+        ProofFallback::None => NotFresh::Refuse(Box::new(unproved())),
     })
 }
 
@@ -166,7 +166,7 @@ async fn proof_timeout(mirror: &Mirror, scope: &Scope, fallback: ProofFallback) 
                 sleep_until(latest).await;
             }
         }
-        ProofFallback::Nobody => sleep_until(latest).await,
+        ProofFallback::None => sleep_until(latest).await,
     }
 }
 

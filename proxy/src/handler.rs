@@ -296,9 +296,9 @@ impl Proxy {
     ) -> Result<Outcome, Status> {
         tracing::debug!(%reason, "no permit");
         let (pass, admission) = match reason {
-            NoPermit::Crowded => return Err(Rejection::ReviewQueueFull.into()),
+            NoPermit::QueueFull => return Err(Rejection::ReviewQueueFull.into()),
             NoPermit::Undecided => (Pass::NoPermit, Admission::Limited(ListSize::guess(context.request))),
-            NoPermit::Unasked => (Pass::NoPermit, Admission::Free),
+            NoPermit::Unavailable => (Pass::NoPermit, Admission::Free),
             NoPermit::NoToken => (Pass::NoCredential, Admission::Free),
             NoPermit::Impersonation => (Pass::Impersonation, Admission::Free),
             NoPermit::Denied => (Pass::Denied, Admission::Free),

@@ -145,7 +145,7 @@ impl Merges {
     /// Handles a message from a node.
     pub fn on_node(&mut self, node: NodeIndex, message: FromNode) -> Vec<Output> {
         match message {
-            FromNode::Said(statement) => self.on_statement(node, &statement),
+            FromNode::Statement(statement) => self.on_statement(node, &statement),
             FromNode::Live { id, at } => {
                 let Some((interest, range)) = self.registered(node, id) else { return Vec::new() };
                 range.on_live(at);

@@ -87,7 +87,7 @@ impl MirrorShard {
         let at = self.frontier();
         self.sessions.attach(session, at);
         let history = FromNode::History(self.store.history());
-        vec![(session, history), (session, FromNode::Said(Statement::nothing(self.source(), at, at)))]
+        vec![(session, history), (session, FromNode::Statement(Statement::nothing(self.source(), at, at)))]
     }
 
     /// Closes a session and removes its registrations.

@@ -102,7 +102,7 @@ pub struct Page {
     /// The `remainingItemCount`, if reported.
     pub remaining: Option<u64>,
     /// Whether to add an unknown field to the list's metadata (an injected fault).
-    pub says_more: bool,
+    pub has_unknown_fields: bool,
 }
 
 /// An instance and its log, borrowed for one read.
@@ -284,6 +284,6 @@ impl InstanceReader<'_> {
             spelling,
         });
         let remaining = next.as_ref().filter(|_| query.selection.is_everything()).map(|_| left);
-        Page { items, rv: at, next, remaining, says_more: false }
+        Page { items, rv: at, next, remaining, has_unknown_fields: false }
     }
 }

@@ -47,7 +47,7 @@ pub(super) async fn issue(endpoint: &Endpoint, settings: FleetSettings) -> Resul
         .buffered(CONCURRENCY)
         .try_collect()
         .await?;
-    let first = LoadClient::new(targets[0].clone(), endpoint.manner, endpoint.lifecycle.clone());
+    let first = LoadClient::new(targets[0].clone(), endpoint.client_options, endpoint.lifecycle.clone());
     let user = Subject::identify(&first).await?.user;
     if let Some(user) = user.filter(|user| endpoint.target.meter.subject.lock().user.as_ref() == Some(user)) {
         return Err(RunError::Unfit(format!(

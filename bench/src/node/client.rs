@@ -33,7 +33,7 @@ impl NodeClient {
     /// A client with the identity of `target`, and with room for so many requests at a time.
     pub(crate) fn new(supervisor: &Arc<Supervisor>, target: &Target, streams: usize) -> Self {
         let endpoint = &supervisor.endpoint;
-        let wire = endpoint.manner.wire;
+        let wire = endpoint.client_options.wire;
         let options =
             ClientOptions { wire, connections: wire.connections_for(streams), encoding: Encoding::Gzip };
         let connect = |target| LoadClient::new(target, options, endpoint.lifecycle.clone());

@@ -17,7 +17,7 @@ use crate::schedule::{self, AchievedFraction, Schedule};
 #[derive(Debug)]
 pub enum Outcome {
     /// A successful response.
-    Answered {
+    Succeeded {
         /// How long it took.
         latency: Duration,
         /// When its last byte arrived.
@@ -73,7 +73,7 @@ impl Tally {
     /// Records an outcome.
     pub fn record(&mut self, outcome: Outcome) {
         match outcome {
-            Outcome::Answered { latency, at, bytes, wire_bytes } => {
+            Outcome::Succeeded { latency, at, bytes, wire_bytes } => {
                 self.bytes += bytes;
                 self.wire_bytes += wire_bytes;
                 self.record_response(latency, at);
@@ -186,7 +186,7 @@ impl Outcome {
     /// A response that has just arrived.
     pub(crate) fn answered(since: Instant, bytes: u64, wire_bytes: u64) -> Self {
         let at = Instant::now();
-        Self::Answered { latency: at.saturating_duration_since(since), at, bytes, wire_bytes }
+        Self::Succeeded { latency: at.saturating_duration_since(since), at, bytes, wire_bytes }
     }
 }
 

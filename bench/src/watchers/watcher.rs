@@ -217,7 +217,7 @@ impl<'a> Watcher<'a> {
         let mut stats = self.supervisor.stats.lock();
         stats.checked += 1;
         if let Some(due) = due {
-            stats.deliveries.record(Outcome::Answered {
+            stats.deliveries.record(Outcome::Succeeded {
                 latency: clock.since(due),
                 at: Instant::now(),
                 bytes,

@@ -40,7 +40,7 @@ impl Fixture {
             target: Target::load(&source, AllowedTargets::Loopback).await.unwrap(),
             writes: None,
             pids: if cfg!(target_os = "linux") { vec![ServerPid(std::process::id())] } else { Vec::new() },
-            manner: ClientOptions { wire, connections: 2, encoding: Encoding::Gzip },
+            client_options: ClientOptions { wire, connections: 2, encoding: Encoding::Gzip },
             lifecycle: Lifecycle::new(),
         };
         Self { sim, endpoint, _handle: handle }

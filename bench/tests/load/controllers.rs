@@ -27,7 +27,7 @@ async fn informers_sync_in_the_given_mode_and_receive_every_write() {
         (SyncMode::List, HttpVersion::Http2, 6),
         (SyncMode::List, HttpVersion::Http1, 6),
     ] {
-        fixture.endpoint.manner.wire = wire;
+        fixture.endpoint.client_options.wire = wire;
         let controllers = ControllerSettings { tokens: vec!["other".to_owned()], ..three_controllers(begin) };
         let rows = controllers.run(&fixture.endpoint, plan(20)).await.unwrap();
         let counts: Vec<_> = rows.iter().map(|row| (row.unit, row.count, row.failed())).collect();

@@ -68,11 +68,11 @@ impl LimitArguments {
     /// Connection limits. With client limits on, one address may use at most half, so it cannot starve the
     /// others.
     pub(crate) fn connection_limits(&self, limits: ConnectionLimits) -> ConnectionLimits {
-        let of_one_address = match self.client_limits {
+        let per_address = match self.client_limits {
             Switch::On => Some(limits.connections.div_ceil(2)),
             Switch::Off => None,
         };
-        ConnectionLimits { of_one_address, ..limits }
+        ConnectionLimits { per_address, ..limits }
     }
 
     /// These options as arguments for a child process.
@@ -122,7 +122,7 @@ mod tests {
             };
             limits
                 .connection_limits(ConnectionLimits { connections, ..ConnectionLimits::default() })
-                .of_one_address
+                .per_address
         };
         assert_eq!((per_address(Switch::On, 1_000), per_address(Switch::On, 1)), (Some(500), Some(1)));
         assert_eq!(per_address(Switch::Off, 1_000), None);

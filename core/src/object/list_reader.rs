@@ -37,7 +37,7 @@ pub struct ListEnvelope {
     /// `metadata.shardInfo.selector`: the shard selector that upstream reports having applied.
     pub shard_selector: Option<String>,
     /// Whether the list has fields unknown to weir, which indicates a newer kube-apiserver.
-    pub says_more: bool,
+    pub has_unknown_fields: bool,
 }
 
 /// A malformed list response.

@@ -116,7 +116,7 @@ mod tests {
             let facts = MirrorFacts {
                 list_kind: "Table".into(),
                 warnings: Vec::new(),
-                lists_say_more: false,
+                has_unknown_list_fields: false,
                 bookmark,
             };
             assert_eq!(column_definitions(&facts), table.columns());

@@ -154,7 +154,7 @@ impl FlushEntry {
         Ok(Self::Node(match entry {
             Entry::Statement(wire::SessionStatement { source, after, to, events }) => {
                 let events = convert_all(events, |event| delivery(event, schema))?;
-                NodeMessage::Said(statement(source, after, to, events)?)
+                NodeMessage::Statement(statement(source, after, to, events)?)
             }
             Entry::Live(live) => NodeMessage::Live { id: OpenId(live.id), at: at(live.at) },
             Entry::NotMine(id) => NodeMessage::NotMine(OpenId(id)),
@@ -183,7 +183,7 @@ impl From<&FlushEntry> for wire::flush_entry::Message {
             FlushEntry::Floor(floor) => return Self::Floor(floor.get()),
         };
         match message {
-            NodeMessage::Said(statement) => Self::Statement(statement.into()),
+            NodeMessage::Statement(statement) => Self::Statement(statement.into()),
             NodeMessage::Live { id, at } => Self::Live(wire::Live { id: id.0, at: at.get() }),
             NodeMessage::NotMine(id) => Self::NotMine(id.0),
             NodeMessage::Left { id, at } => Self::Left(wire::Left { id: id.0, at: at.get() }),

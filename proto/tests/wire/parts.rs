@@ -165,10 +165,10 @@ pub(crate) fn spec() -> BoxedStrategy<MirrorSpec> {
 
 pub(crate) fn facts() -> BoxedStrategy<MirrorFacts> {
     ("[A-Z]{1,9}List", vec(".{0,9}", 0..3), any::<bool>(), spec())
-        .prop_map(|(list_kind, warnings, lists_say_more, spec)| MirrorFacts {
+        .prop_map(|(list_kind, warnings, has_unknown_list_fields, spec)| MirrorFacts {
             list_kind: list_kind.into(),
             warnings: warnings.into_iter().map(Arc::from).collect(),
-            lists_say_more,
+            has_unknown_list_fields,
             bookmark: BookmarkTemplate::composed(&spec),
         })
         .boxed()

@@ -164,7 +164,7 @@ fn to_node() -> BoxedStrategy<ToNode> {
 fn flush_entry() -> BoxedStrategy<FlushEntry> {
     let id = || any::<u64>().prop_map(OpenId);
     prop_oneof![
-        statement(delivery).prop_map(NodeMessage::Said).prop_map(FlushEntry::Node),
+        statement(delivery).prop_map(NodeMessage::Statement).prop_map(FlushEntry::Node),
         (id(), version()).prop_map(|(id, at)| FlushEntry::Node(NodeMessage::Live { id, at })),
         id().prop_map(NodeMessage::NotMine).prop_map(FlushEntry::Node),
         (id(), version()).prop_map(|(id, at)| FlushEntry::Node(NodeMessage::Left { id, at })),

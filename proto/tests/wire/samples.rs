@@ -72,7 +72,7 @@ fn facts() -> MirrorFacts {
     MirrorFacts {
         list_kind: "PodList".into(),
         warnings: vec![r#"299 - "old""#.into()],
-        lists_say_more: false,
+        has_unknown_list_fields: false,
         bookmark,
     }
 }
@@ -142,7 +142,7 @@ fn feed_responses() -> Vec<AnyMessage> {
         FeedResponse::List { source: SourceId(8), chunk },
         FeedResponse::Restored(HISTORY),
         FeedResponse::Facts(facts()),
-        FeedResponse::Facts(MirrorFacts { lists_say_more: true, ..facts() }),
+        FeedResponse::Facts(MirrorFacts { has_unknown_list_fields: true, ..facts() }),
         FeedResponse::Written(ReleaseAnnouncement { release: release(), digest: None }),
         FeedResponse::Written(ReleaseAnnouncement { release: release(), digest: Some(digest) }),
     ]
@@ -240,7 +240,7 @@ fn flush() -> FromNode {
     let id = OpenId(70);
     let entries = [
         FlushEntry::Node(NodeMessage::Live { id, at: rv(20) }),
-        FlushEntry::Node(NodeMessage::Said(statement)),
+        FlushEntry::Node(NodeMessage::Statement(statement)),
         FlushEntry::Node(NodeMessage::NotMine(id)),
         FlushEntry::Node(NodeMessage::Left { id, at: rv(25) }),
         FlushEntry::Node(NodeMessage::TooOld(id)),
@@ -248,7 +248,7 @@ fn flush() -> FromNode {
         FlushEntry::Node(NodeMessage::History(HISTORY)),
         FlushEntry::Floor(rv(12)),
         FlushEntry::Node(NodeMessage::Named { id, edit: NamesEdit::FIRST, at: rv(25) }),
-        FlushEntry::Node(NodeMessage::Said(frontier)),
+        FlushEntry::Node(NodeMessage::Statement(frontier)),
     ];
     FromNode::Flush(entries.map(|entry| (registration().mirror, entry)).into())
 }

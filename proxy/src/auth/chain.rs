@@ -25,7 +25,6 @@ pub enum UpstreamAuthorizers {
 /// The error for an unknown name of [`UpstreamAuthorizers`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected auto, none, RBAC or Node,RBAC")]
-#[non_exhaustive]
 pub struct InvalidUpstreamAuthorizers;
 
 /// The authorizers that weir may evaluate, and why.

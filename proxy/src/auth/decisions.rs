@@ -41,7 +41,7 @@ pub struct DecisionLimits {
     /// The lifetime of either while upstream is unreachable.
     pub outage: Duration,
     /// How long a failed review is cached.
-    pub unanswered: Duration,
+    pub failed: Duration,
 }
 
 /// The outcome of an access review.
@@ -112,7 +112,7 @@ struct Review {
 impl Default for DecisionLimits {
     fn default() -> Self {
         let seconds = Duration::from_secs;
-        Self { allowed: seconds(5), denied: seconds(1), outage: seconds(300), unanswered: seconds(1) }
+        Self { allowed: seconds(5), denied: seconds(1), outage: seconds(300), failed: seconds(1) }
     }
 }
 
@@ -141,7 +141,7 @@ impl DecisionCache {
     pub fn new(limits: DecisionLimits, metrics: DecisionMetrics) -> Self {
         let builder = Cache::builder().weigher(|_: &DecisionKey, review: &Review| review.weight());
         // Concurrent requests share a review whatever the limits.
-        let lifetime = limits.allowed.max(limits.denied).max(limits.unanswered).max(Duration::from_secs(1));
+        let lifetime = limits.allowed.max(limits.denied).max(limits.failed).max(Duration::from_secs(1));
         // moka's expiry only frees memory. It keeps real time, so on a busy machine it would drop decisions that are
         // still valid in simulated time.
         let lifetime = if weir_daemon::is_simulated() { limits.outage } else { lifetime };
@@ -366,7 +366,7 @@ impl Review {
         match self.outcome {
             ReviewOutcome::Allowed | ReviewOutcome::Denied => decision_within(limits.allowed, limits.denied),
             ReviewOutcome::DeniedNow => None,
-            _ if at.elapsed() >= limits.unanswered => None,
+            _ if at.elapsed() >= limits.failed => None,
             ReviewOutcome::Undecided => Some(Verdict::without_reason(ReviewOutcome::Undecided, at)),
             ReviewOutcome::Unreachable => {
                 let stale = decision_within(limits.outage, limits.outage);

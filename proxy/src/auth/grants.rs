@@ -52,7 +52,7 @@ use super::review::attributes::WatchAttributes;
 /// applied again.
 pub(super) const RBAC_SETTLE_TIME: Duration = Duration::from_secs(3);
 
-/// A healthy grant is reviewed at least so often within [`RecheckLimits::unanswered`].
+/// A healthy grant is reviewed at least so often within [`RecheckLimits::max_outage`].
 const REVIEWS_PER_LIMIT: u32 = 3;
 
 /// The time between two reviews of an open watch, and between two authentications of its token, without a cause for doubt.
@@ -66,9 +66,9 @@ pub struct RecheckLimits {
     /// The time between two reviews of a grant that is not in doubt.
     pub interval: Duration,
     /// The minimum interval between periodic reviews of a grant.
-    pub soonest: Duration,
+    pub min_interval: Duration,
     /// How long a watch continues while its reviews fail.
-    pub unanswered: Duration,
+    pub max_outage: Duration,
 }
 
 /// All watch grants.
@@ -140,8 +140,8 @@ impl Default for RecheckLimits {
     fn default() -> Self {
         Self {
             interval: RECHECK_INTERVAL,
-            soonest: Duration::from_secs(5),
-            unanswered: Duration::from_secs(3_600),
+            min_interval: Duration::from_secs(5),
+            max_outage: Duration::from_secs(3_600),
         }
     }
 }
@@ -149,8 +149,8 @@ impl Default for RecheckLimits {
 impl WatchGrants {
     /// Creates an empty set. It reviews more often than `limits.interval` if a grant would otherwise expire.
     pub(super) fn new(limits: RecheckLimits) -> Self {
-        let interval = limits.interval.min(limits.unanswered / REVIEWS_PER_LIMIT);
-        let limits = RecheckLimits { interval, soonest: limits.soonest.min(interval), ..limits };
+        let interval = limits.interval.min(limits.max_outage / REVIEWS_PER_LIMIT);
+        let limits = RecheckLimits { interval, min_interval: limits.min_interval.min(interval), ..limits };
         Self { state: Mutex::default(), rescheduled: Notify::new(), limits }
     }
 
@@ -255,8 +255,11 @@ impl WatchGrants {
             }
         };
         let Some(cause) = cause else {
-            let delay =
-                if outcome == ReviewOutcome::Allowed { self.limits.interval } else { self.limits.soonest };
+            let delay = if outcome == ReviewOutcome::Allowed {
+                self.limits.interval
+            } else {
+                self.limits.min_interval
+            };
             state.schedule(key, now + delay, now);
             return (0, RevocationCause::Denied);
         };
@@ -319,7 +322,7 @@ impl WatchGrants {
     }
 
     fn is_expired(&self, allowed_at: Instant, now: Instant) -> bool {
-        now.saturating_duration_since(allowed_at) >= self.limits.unanswered
+        now.saturating_duration_since(allowed_at) >= self.limits.max_outage
     }
 
     /// Returns whether the grant was still registered.

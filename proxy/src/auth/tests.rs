@@ -227,7 +227,7 @@ async fn the_grace_of_an_outage_ends_with_the_token_or_a_revocation_that_weir_ha
         let mut grant = authorizer.watch_grant(&permit, &watch_pods());
         change(&authorizer);
         server.script.send_replace(Script::Respond(503, "no healthy upstream"));
-        let expected = (name != "another pod").then_some(NoPermit::Unasked);
+        let expected = (name != "another pod").then_some(NoPermit::Unavailable);
         assert_eq!(
             authorizer.authorize(&parts, &watch_pods(), &SlowReview::never()).await.err(),
             expected,

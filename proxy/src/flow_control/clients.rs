@@ -61,7 +61,7 @@ impl ClientLimiter {
             rates: RateLimiter::new(limits.unwrap_or_default()),
             refused: RefusedUsers::new(),
             by_client: Mutex::default(),
-            total: InFlight::new(limits.unwrap_or_default().of_all),
+            total: InFlight::new(limits.unwrap_or_default().total),
             cpu: Arc::new(CpuAccounting::new(limits, metrics.heavy_connections.clone())),
             metrics,
         }))
@@ -113,10 +113,11 @@ impl ClientLimiter {
         let kind = request.kind();
         let permits = (kind != ReadKind::Get).then(|| {
             if let Some(user) = user.filter(|User(user)| self.0.refused.of(kind).has_other_than(*user)) {
-                let checked = self.0.in_flight_of(user).check_share(kind, &limits.of_one);
+                let checked = self.0.in_flight_of(user).check_share(kind, &limits.per_client);
                 checked.map_err(|exceeded| self.0.metrics.reject_client(parts, exceeded))?;
             }
-            let of_client = self.0.by_client.lock().get_or_insert(client, || InFlight::new(limits.of_one));
+            let of_client =
+                self.0.by_client.lock().get_or_insert(client, || InFlight::new(limits.per_client));
             InFlightPermits::acquire(parts, kind, of_client, self.0.clone())
         });
         let guard = RequestGuard::new(client, self.0.clone(), permits.transpose()?, may_be_large(request));

@@ -18,25 +18,25 @@ const MIN_SCALE_MEMORY: u64 = FULL_SCALE_MEMORY / 64;
 #[derive(Clone, Copy, Debug)]
 pub struct ClientLimits {
     /// The rate and burst of rejected requests. A client that causes 100 per second is throttled after about
-    /// a minute. Watches that fail immediately count only beyond `of_one.watches`, because all watches of a
+    /// a minute. Watches that fail immediately count only beyond `per_client.watches`, because all watches of a
     /// client can expire together.
-    pub refusals: RateLimit,
+    pub rejections: RateLimit,
     /// The byte rate and burst of large lists. The 100 GiB burst lets 5,000 clients with one token each list
     /// 10,000 objects of 2 KiB at startup. A client that exhausts it is throttled to 5 such lists per second.
     pub list_bytes: RateLimit,
     /// The size in bytes at which a list counts as large. 500 objects of 8 KB stay below the default.
-    pub large: u64,
+    pub large_list_bytes: u64,
     /// The number of a client's connections that are polled concurrently while other clients are active.
     pub turns: usize,
     /// The rate and burst of CPU time, in microseconds: a tenth of a core, with a burst for a list of about
     /// 50 MB. A client that exceeds it is not rejected but marked heavy, and yields to other clients.
-    pub processor: RateLimit,
+    pub cpu_time: RateLimit,
     /// Per-client concurrency limits. The defaults are half of the global ones.
-    pub of_one: InFlightLimits,
+    pub per_client: InFlightLimits,
     /// Global concurrency limits. The defaults are 8,000 lists with 1 GiB in flight, 100,000 watches (about
     /// 15 KiB each, 1.5 GiB), 1,024 lagging watches (a few hundred events each) and 50,000 interests (a few
     /// KiB each).
-    pub of_all: InFlightLimits,
+    pub total: InFlightLimits,
 }
 
 /// A set of concurrency limits.
@@ -51,7 +51,7 @@ pub struct InFlightLimits {
     pub watches: u32,
     /// Lagging watches that read shard logs because they are behind their hub's buffer. A watch counts once for
     /// every four shards. Further ones wait.
-    pub late: u32,
+    pub lagging_watches: u32,
     /// Distinct watched interests. Single-object watches share one and are not counted.
     pub interests: usize,
 }
@@ -60,15 +60,15 @@ pub struct InFlightLimits {
 #[derive(Clone, Copy, Debug)]
 pub struct RateLimit {
     /// The refill rate per second.
-    pub a_second: u64,
+    pub per_second: u64,
     /// The burst, which is the bucket's capacity.
-    pub at_once: u64,
+    pub burst: u64,
 }
 
 impl RateLimit {
     /// Creates a full bucket.
     pub(super) fn bucket(self, now: Instant) -> TokenBucket {
-        TokenBucket::new(self.a_second, self.at_once, now)
+        TokenBucket::new(self.per_second, self.burst, now)
     }
 }
 
@@ -78,30 +78,30 @@ impl ClientLimits {
     pub fn for_memory_limit(bytes: u64) -> Self {
         let limits = Self::default();
         let memory = bytes.clamp(MIN_SCALE_MEMORY, FULL_SCALE_MEMORY);
-        Self { of_one: scaled(limits.of_one, memory), of_all: scaled(limits.of_all, memory), ..limits }
+        Self { per_client: scaled(limits.per_client, memory), total: scaled(limits.total, memory), ..limits }
     }
 }
 
 impl Default for ClientLimits {
     fn default() -> Self {
         Self {
-            refusals: RateLimit { a_second: 10, at_once: 5_000 },
-            list_bytes: RateLimit { a_second: 100 << 20, at_once: 100 << 30 },
-            large: 4 << 20,
+            rejections: RateLimit { per_second: 10, burst: 5_000 },
+            list_bytes: RateLimit { per_second: 100 << 20, burst: 100 << 30 },
+            large_list_bytes: 4 << 20,
             turns: (cores() / 2).max(1),
-            processor: RateLimit { a_second: 100_000, at_once: 100_000 },
-            of_one: InFlightLimits {
+            cpu_time: RateLimit { per_second: 100_000, burst: 100_000 },
+            per_client: InFlightLimits {
                 lists: 4_000,
                 bytes: 512 << 20,
                 watches: 50_000,
-                late: 512,
+                lagging_watches: 512,
                 interests: 25_000,
             },
-            of_all: InFlightLimits {
+            total: InFlightLimits {
                 lists: 8_000,
                 bytes: 1 << 30,
                 watches: 100_000,
-                late: 1_024,
+                lagging_watches: 1_024,
                 interests: 50_000,
             },
         }
@@ -116,7 +116,7 @@ fn scaled(limits: InFlightLimits, memory: u64) -> InFlightLimits {
         lists: scale_count(limits.lists),
         bytes: scale(limits.bytes),
         watches: scale_count(limits.watches),
-        late: scale_count(limits.late),
+        lagging_watches: scale_count(limits.lagging_watches),
         interests: usize::try_from(scale(limits.interests as u64)).unwrap_or(limits.interests),
     }
 }
@@ -132,8 +132,15 @@ mod tests {
     #[test]
     fn concurrency_limits_scale_with_the_memory_limit() {
         let limits = |bytes| {
-            let ClientLimits { of_one, of_all, .. } = ClientLimits::for_memory_limit(bytes);
-            (of_one.watches, of_all.watches, of_all.lists, of_all.bytes, of_all.late, of_all.interests)
+            let ClientLimits { per_client, total, .. } = ClientLimits::for_memory_limit(bytes);
+            (
+                per_client.watches,
+                total.watches,
+                total.lists,
+                total.bytes,
+                total.lagging_watches,
+                total.interests,
+            )
         };
         assert_eq!(limits(u64::MAX), (50_000, 100_000, 8_000, 1 << 30, 1_024, 50_000));
         assert_eq!(limits(1 << 30), (12_500, 25_000, 2_000, 256 << 20, 256, 12_500));

@@ -71,7 +71,7 @@ impl InFlight {
             watches: limiter(limits.watches, WATCH_HOLD_TIME),
             bytes: AtomicU64::new(0),
             text_bytes: AtomicU64::new(0),
-            replays: Arc::new(ReplayLimit::new(limits.late)),
+            replays: Arc::new(ReplayLimit::new(limits.lagging_watches)),
             buffers: Arc::new(Semaphore::new(kibibytes(limits.bytes) as usize)),
             interests: Mutex::default(),
         }

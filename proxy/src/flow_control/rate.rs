@@ -71,7 +71,7 @@ impl RateLimiter {
 
     /// Refunds a reservation and charges the bytes sent, if they amount to a large list.
     pub(super) fn settle_bytes(&self, client: u64, reserved: u64, sent: u64) {
-        let cost = if sent >= self.limits.large { sent } else { 0 };
+        let cost = if sent >= self.limits.large_list_bytes { sent } else { 0 };
         if cost == 0 && reserved == 0 {
             return;
         }
@@ -85,11 +85,11 @@ impl RateLimiter {
     }
 
     fn update(&self, client: u64, change: impl FnOnce(&mut ClientBuckets, Instant)) {
-        let ClientLimits { refusals, list_bytes, of_one, .. } = self.limits;
+        let ClientLimits { rejections, list_bytes, per_client, .. } = self.limits;
         let now = Instant::now();
         let new = || ClientBuckets {
-            rejections: refusals.bucket(now),
-            expired_watches: RateLimit { at_once: of_one.watches.into(), ..refusals }.bucket(now),
+            rejections: rejections.bucket(now),
+            expired_watches: RateLimit { burst: per_client.watches.into(), ..rejections }.bucket(now),
             list_bytes: list_bytes.bucket(now),
             last_list: 0,
         };

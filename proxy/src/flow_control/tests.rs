@@ -23,13 +23,19 @@ use crate::response::body::{ProxyBody, Segments};
 use crate::response::status;
 
 const LIMITS: ClientLimits = ClientLimits {
-    refusals: RateLimit { a_second: 10, at_once: 50 },
-    list_bytes: RateLimit { a_second: 100, at_once: 10_000 },
-    large: 500,
+    rejections: RateLimit { per_second: 10, burst: 50 },
+    list_bytes: RateLimit { per_second: 100, burst: 10_000 },
+    large_list_bytes: 500,
     turns: 1,
-    processor: RateLimit { a_second: 1, at_once: 1 },
-    of_one: InFlightLimits { lists: 100, bytes: 1 << 20, watches: 100, late: 1, interests: 100 },
-    of_all: InFlightLimits { lists: 200, bytes: 1 << 20, watches: 200, late: 1, interests: 200 },
+    cpu_time: RateLimit { per_second: 1, burst: 1 },
+    per_client: InFlightLimits {
+        lists: 100,
+        bytes: 1 << 20,
+        watches: 100,
+        lagging_watches: 1,
+        interests: 100,
+    },
+    total: InFlightLimits { lists: 200, bytes: 1 << 20, watches: 200, lagging_watches: 1, interests: 200 },
 };
 
 const WATCH: &str = "/api/v1/pods?watch=1&resourceVersion=1";

@@ -41,7 +41,7 @@ pub(super) struct InFlightByClient {
 impl Shared {
     /// A user's requests in flight. Its limits are the total's, so it only counts.
     pub(super) fn in_flight_of(&self, User(user): User) -> Arc<InFlight> {
-        self.by_client.lock().get_or_insert(user, || InFlight::new(self.limits.unwrap_or_default().of_all))
+        self.by_client.lock().get_or_insert(user, || InFlight::new(self.limits.unwrap_or_default().total))
     }
 
     /// Rejects a request at a limit of the whole process, and records that its user waits.

@@ -107,7 +107,7 @@ pub struct Schedule {
 enum State {
     Planned,
     Started,
-    Answered(Duration),
+    Responded(Duration),
     Failed,
 }
 
@@ -126,7 +126,7 @@ impl Schedule {
         let events = if lag == Lag::Busy { BUSY_WAIT } else { QUIET_WAIT };
         let shared = (timeout / 4).clamp(MIN_SHARED_WAIT, MAX_SHARED_WAIT) + tick;
         let after_probe = |delay| match self.state(Step::Probe) {
-            State::Answered(at) => Some(at + delay),
+            State::Responded(at) => Some(at + delay),
             State::Failed => Some(Duration::ZERO),
             State::Planned | State::Started => None,
         };
@@ -171,7 +171,7 @@ impl Schedule {
 
     /// Records the feed's response to a step.
     pub fn on_response(&mut self, step: Step, now: Duration) {
-        self.states[step as usize] = State::Answered(now);
+        self.states[step as usize] = State::Responded(now);
     }
 
     /// Records that a step has failed or is unavailable. A rejected probe is not repeated in its other form.
@@ -190,7 +190,7 @@ impl Schedule {
     /// The method that is credited when the mirror has advanced to a step's revision.
     pub(super) fn credited(&self) -> Proof {
         match (self.state(Step::Tick), self.state(Step::CatchUp)) {
-            (State::Answered(_), _) => Proof::Tick,
+            (State::Responded(_), _) => Proof::Tick,
             (_, State::Planned | State::Failed) if self.situation.lag != Lag::Requested => Proof::Revision,
             _ => Proof::CatchUp,
         }

@@ -13,7 +13,7 @@ use crate::mirror::Mirror;
 pub(crate) struct ReadScope {
     pub(crate) interest: Arc<Interest>,
     pub(crate) namespace: Option<Arc<str>>,
-    pub(crate) reach: ListScope,
+    pub(crate) list_scope: ListScope,
 }
 
 /// Combines the path's namespace and name with the selectors in `options`.
@@ -40,6 +40,6 @@ pub(crate) fn resolve_scope(
     Ok(ReadScope {
         interest: Arc::new(Interest::new(scope, options.label_selector.clone(), fields, shard)),
         namespace,
-        reach: if is_point { ListScope::Object } else { ListScope::Collection },
+        list_scope: if is_point { ListScope::Object } else { ListScope::Collection },
     })
 }

@@ -47,7 +47,7 @@ impl Proxy {
             return Ok(refusal);
         }
         let is_allowed = matches!(access, Access::Allowed(_));
-        let is_undecided = matches!(access, Access::Missing(NoPermit::Undecided | NoPermit::Unasked));
+        let is_undecided = matches!(access, Access::Missing(NoPermit::Undecided | NoPermit::Unavailable));
         let is_expired = (is_allowed || is_undecided) && self.resumes_wrong_history(context);
         if is_expired && is_allowed {
             return Ok(Outcome::Respond(Box::new(status::failed_watch(&Status::watch_compacted()))));

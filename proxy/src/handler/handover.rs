@@ -243,11 +243,11 @@ impl Handover {
         let request =
             WatchRequest { mirror: &mirror, interest: &interest, options: &options, drain: &self.drain };
         let mut plan = match request
-            .start(ProofFallback::Nobody, Transfer::Objects, &RequestGuard::unlimited())
+            .start(ProofFallback::None, Transfer::Objects, &RequestGuard::unlimited())
             .await
             .ok()?
         {
-            WatchOutcome::Answer(plan, _) => plan,
+            WatchOutcome::Served(plan, _) => plan,
             // The revision may be from before a restore.
             WatchOutcome::Failed(status) => return Some(watch::error(mirror.spec(), &status)),
             WatchOutcome::Over | WatchOutcome::Pass(_) => return None,
@@ -259,7 +259,7 @@ impl Handover {
         if last_sent.is_some() {
             plan.frames.omit_columns();
         }
-        let guards = BodyGuards { mirror: self.in_use.take(), standing: self.grant.take(), audit: None };
+        let guards = BodyGuards { mirror: self.in_use.take(), grant: self.grant.take(), audit: None };
         Some(
             watch::moved_watch(*plan, &self.guard, last_sent.unwrap_or(self.received)).with_guards(|| guards),
         )

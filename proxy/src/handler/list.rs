@@ -32,7 +32,7 @@ const MIN_COUNTED_ITEMS: usize = 64;
 #[derive(Debug)]
 pub enum ListOutcome {
     /// The list from the mirror, with its freshness proof if one was required.
-    Answer(ListMeta, ListItems, Option<Proof>),
+    Served(ListMeta, ListItems, Option<Proof>),
     /// Pass the request through.
     Pass(Pass),
     /// Respond with this error.
@@ -49,9 +49,9 @@ pub struct ListRequest<'a> {
     /// The namespace that continue tokens are relative to.
     pub namespace: Option<&'a str>,
     /// Whether the list can match more than one object.
-    pub reach: ListScope,
+    pub list_scope: ListScope,
     /// The fallback if the mirror cannot prove freshness in time.
-    pub otherwise: ProofFallback,
+    pub fallback: ProofFallback,
 }
 
 /// The exact revision that a list requests, by `resourceVersionMatch=Exact` or a continue token.
@@ -113,7 +113,7 @@ impl ListRequest<'_> {
         };
         read.await.map_or_else(
             |error| ListOutcome::Pass(self.outside_window(error, at.fresh.content)),
-            |(meta, items)| ListOutcome::Answer(meta, items, at.fresh.proof),
+            |(meta, items)| ListOutcome::Served(meta, items, at.fresh.proof),
         )
     }
 
@@ -133,7 +133,7 @@ impl ListRequest<'_> {
                     TokenVersion::At(at) => match self.exactly(at).await {
                         // An earlier page may have come from upstream, and the feed's probes may be failing.
                         Err(ListOutcome::Refuse(_))
-                            if self.reach == ListScope::Collection && self.interest.shard.is_none() =>
+                            if self.list_scope == ListScope::Collection && self.interest.shard.is_none() =>
                         {
                             Err(ListOutcome::Pass(Pass::NotReached))
                         }
@@ -147,7 +147,7 @@ impl ListRequest<'_> {
 
     /// The newest state, once it is fresh enough.
     async fn newest(&self, freshness: Freshness) -> Result<Proved, ListOutcome> {
-        Ok(freshness::prove(self.mirror, &self.interest.scope, freshness, self.otherwise).await?)
+        Ok(freshness::prove(self.mirror, &self.interest.scope, freshness, self.fallback).await?)
     }
 
     /// Waits for the mirror to reach `at`, unless the comparison for an earlier page stands in.
@@ -155,7 +155,7 @@ impl ListRequest<'_> {
         if let Some(compared) = freshness::compared_state(self.mirror, &self.interest.scope, at) {
             return Ok(compared);
         }
-        if self.reach == ListScope::Object {
+        if self.list_scope == ListScope::Object {
             self.check_stored(at).await?;
         }
         Ok(freshness::prove_exact(self.mirror, at).await?)
@@ -219,7 +219,7 @@ impl ListRequest<'_> {
         let objects = page.next_items(limit, page.page_bytes()).await?;
         let mut meta = self.meta(at.fresh.label);
         // For a single object, upstream looks up one key and returns no continue token.
-        let last = objects.get(limit - 1).filter(|_| self.reach != ListScope::Object);
+        let last = objects.get(limit - 1).filter(|_| self.list_scope != ListScope::Object);
         let Some(last) = last.map(|object| object.key().clone()) else {
             return Ok((meta, ListItems::only(objects, page)?));
         };

@@ -206,7 +206,7 @@ impl MirrorRead<'_> {
     fn body_guards(&self) -> BodyGuards {
         let request = self.context.request;
         let grant = request.is_watch().then(|| self.proxy.authorizer.watch_grant(self.permit, &request.info));
-        BodyGuards { mirror: Some(self.in_use.clone()), standing: grant, audit: None }
+        BodyGuards { mirror: Some(self.in_use.clone()), grant, audit: None }
     }
 }
 

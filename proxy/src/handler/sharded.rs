@@ -156,7 +156,7 @@ impl Proxy {
         let is_impersonated = parts.headers.contains_key("impersonate-user");
         Some(match (access, reason) {
             (Access::Missing(NoPermit::Undecided), _) => reject(Rejection::ShardedReviewFailed),
-            (Access::Missing(NoPermit::Denied | NoPermit::Unasked), _) => {
+            (Access::Missing(NoPermit::Denied | NoPermit::Unavailable), _) => {
                 Outcome::RelayDenial(pass, Box::new(Rejection::ShardedWithoutPermit.into()))
             }
             (Access::Missing(_), _) if !(is_prefixed(parts) && is_impersonated) => {

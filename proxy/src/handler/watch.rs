@@ -30,7 +30,7 @@ const MIN_DEFAULT_TIMEOUT: Duration = Duration::from_secs(1_800);
 /// The outcome of starting a watch.
 pub enum WatchOutcome {
     /// Serve from the mirror. Includes the freshness proof if one was required.
-    Answer(Box<WatchPlan>, Option<Proof>),
+    Served(Box<WatchPlan>, Option<Proof>),
     /// The timeout has already expired.
     Over,
     /// Pass the request through.
@@ -80,7 +80,7 @@ impl WatchRequest<'_> {
             true => {
                 match open_reserved(guard, || shards.snapshot_in(self.interest, at.content, at.slot)).await {
                     Ok(mut snapshot) => {
-                        snapshot.be_patient();
+                        snapshot.retry_reads();
                         Some(snapshot.into())
                     }
                     Err(_) => return Ok(WatchOutcome::Pass(Pass::Loading)),
@@ -89,13 +89,13 @@ impl WatchRequest<'_> {
             false => None,
         };
         let plan = self.plan(initial, has_end_bookmark, follower, timeout);
-        Ok(WatchOutcome::Answer(Box::new(plan), at.proof))
+        Ok(WatchOutcome::Served(Box::new(plan), at.proof))
     }
 
     /// Whether it is a watch of a Table that only upstream can print.
     pub(super) fn has_unknown_columns(&self) -> bool {
         self.mirror.spec().id.representation.has_columns()
-            && self.mirror.facts().is_none_or(|facts| facts.lists_say_more)
+            && self.mirror.facts().is_none_or(|facts| facts.has_unknown_list_fields)
     }
 
     /// Waits until it is known what a watch from below the mirror's first list has missed. `None` at once for any
@@ -151,7 +151,7 @@ impl WatchRequest<'_> {
         epoch.record_proved(list.at());
         let initial = limit.is_none().then(|| InitialEvents::Upstream(Box::new(list)));
         let plan = self.plan(initial, has_end_bookmark, follower, timeout);
-        Ok(Some(WatchOutcome::Answer(Box::new(plan), Some(Proof::List))))
+        Ok(Some(WatchOutcome::Served(Box::new(plan), Some(Proof::List))))
     }
 
     /// Follows the hub from `after`. `None` if the epoch has ended; a later restore ends the hub.
@@ -192,7 +192,7 @@ impl WatchRequest<'_> {
             bookmarks: facts.map(|facts| facts.bookmark.clone()),
             // Treat a timeout that overflows the clock as unset.
             deadline: now.checked_add(timeout).unwrap_or(now + 2 * MIN_DEFAULT_TIMEOUT),
-            turn: self.drain.deadline(),
+            drain_deadline: self.drain.deadline(),
         }
     }
 }

@@ -406,7 +406,7 @@ impl Fanout {
 
 /// The bytes of the objects in a node's message.
 fn event_bytes(event: &SessionEvent) -> usize {
-    let SessionEvent::Node(FromNode::Said(statement)) = event else { return 0 };
+    let SessionEvent::Node(FromNode::Statement(statement)) = event else { return 0 };
     let objects =
         statement.events().iter().flat_map(|delivery| delivery.present.iter().chain(&delivery.gone));
     objects.map(|object| object.bytes().len()).sum()

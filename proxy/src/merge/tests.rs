@@ -46,7 +46,7 @@ fn statement(after: u64, to: u64, events: &[(u64, OpenId)]) -> FromNode {
         gone: None,
         tags: vec![(*open, EventKind::Added)],
     });
-    FromNode::Said(Statement::new(SourceId(1), rv(after), rv(to), deliveries.collect()).unwrap())
+    FromNode::Statement(Statement::new(SourceId(1), rv(after), rv(to), deliveries.collect()).unwrap())
 }
 
 fn opens(outputs: &[Output]) -> Vec<(NodeIndex, Open)> {

@@ -10,7 +10,6 @@ use super::registry::{Entry, MirrorState, Mirrors};
 
 /// The local replica and the reads of one mirror.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct ReplicaReport {
     /// The mirror.
     pub mirror: MirrorStatus,

@@ -103,7 +103,7 @@ impl NameSets {
     pub(super) fn on_node_message(&mut self, message: FromNode) -> Translated {
         let mut translated = Translated::default();
         match message {
-            FromNode::Said(statement) => self.on_statement(statement, &mut translated),
+            FromNode::Statement(statement) => self.on_statement(statement, &mut translated),
             FromNode::Live { id, at } if is_set(id) => self.on_ack(id, None, at, &mut translated),
             FromNode::Named { id, edit, at } => self.on_ack(id, Some(edit), at, &mut translated),
             FromNode::NotMine(id) if is_set(id) => self.on_not_mine(id, &mut translated),
@@ -225,7 +225,7 @@ impl NameSets {
         self.frontier = statement.to();
         let mut tags = statement.events().iter().flat_map(|delivery| &delivery.tags);
         if !tags.any(|(id, _)| is_set(*id)) {
-            translated.to_merges.push(FromNode::Said(statement));
+            translated.to_merges.push(FromNode::Statement(statement));
             return;
         }
         let mut splitter = Splitter {
@@ -306,7 +306,8 @@ impl Splitter {
     fn flush(&mut self, to: ResourceVersion) {
         let events = std::mem::take(&mut self.events);
         let statement = Statement::new(self.source, self.after, to, events);
-        self.to_merges.push(FromNode::Said(statement.expect("a subsequence of ordered events is ordered")));
+        self.to_merges
+            .push(FromNode::Statement(statement.expect("a subsequence of ordered events is ordered")));
         self.after = to;
     }
 }

@@ -46,7 +46,7 @@ pub struct BodyGuards {
     /// Marks the mirror as in use.
     pub mirror: Option<UsageGuard>,
     /// The watch grant. Losing it ends the body between two chunks.
-    pub standing: Option<WatchGrant>,
+    pub grant: Option<WatchGrant>,
     /// The audit context, which logs the end of the response when dropped.
     pub audit: Option<Box<AuditContext>>,
 }
@@ -164,6 +164,6 @@ impl Body for ProxyBody {
 impl BodyGuards {
     /// Whether the watch grant was revoked. If not, registers the waker for revocation.
     fn is_revoked(&mut self, context: &mut Context<'_>) -> bool {
-        self.standing.as_mut().is_some_and(|grant| grant.poll_revoked(context).is_ready())
+        self.grant.as_mut().is_some_and(|grant| grant.poll_revoked(context).is_ready())
     }
 }

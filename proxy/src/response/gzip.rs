@@ -81,9 +81,9 @@ pub async fn compress(body: ProxyBody) -> (ProxyBody, bool) {
 pub(crate) fn member(body: ProxyBody) -> ProxyBody {
     let ProxyBody::Stream(blocks, guards) = body else { return body };
     let mut member =
-        Member { blocks, grant: guards.standing, is_open: false, checksum: Some(Checksum::default()) };
+        Member { blocks, grant: guards.grant, is_open: false, checksum: Some(Checksum::default()) };
     let chunks = stream::poll_fn(move |context| member.poll_next(context));
-    ProxyBody::Stream(chunks.boxed(), BodyGuards { standing: None, ..guards })
+    ProxyBody::Stream(chunks.boxed(), BodyGuards { grant: None, ..guards })
 }
 
 /// The block of a chunk that no other response has.

@@ -190,7 +190,7 @@ impl ListStream {
 
     pub(crate) fn body(mut self) -> ProxyBody {
         if let ListItems::Rest(snapshot) | ListItems::Counted { rest: snapshot, .. } = &mut self.items {
-            snapshot.be_patient();
+            snapshot.retry_reads();
         }
         ProxyBody::stream(stream::try_unfold(Box::new(self), |mut list| async move {
             Ok::<_, BoxError>(list.next().await?.map(|chunk| (chunk, list)))

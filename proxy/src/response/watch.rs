@@ -52,7 +52,7 @@ pub struct WatchPlan {
     /// The time at which the watch ends.
     pub deadline: Instant,
     /// The drain deadline, which ends the watch at shutdown.
-    pub turn: DrainDeadline,
+    pub drain_deadline: DrainDeadline,
 }
 
 /// A watch that is being sent.
@@ -128,8 +128,8 @@ impl WatchStream {
             segments: None,
         };
         stream.next_bookmark = stream.schedule();
-        let WatchPlan { turn, initial, bookmarks, .. } = &stream.plan;
-        if turn.instant().is_some() && initial.is_none() && bookmarks.is_some() {
+        let WatchPlan { drain_deadline, initial, bookmarks, .. } = &stream.plan;
+        if drain_deadline.instant().is_some() && initial.is_none() && bookmarks.is_some() {
             // The process drains, so a forwarder may cut the watch within a second. See `drain_chunk`.
             (stream.next_bookmark, stream.baseline) = (Some(Instant::now()), ResourceVersion::ZERO);
         }
@@ -164,7 +164,7 @@ impl WatchStream {
             if self.plan.initial.is_some() {
                 return Box::pin(self.next_initial_chunk()).await;
             }
-            if self.plan.turn.has_passed() || self.plan.follower.is_stale() {
+            if self.plan.drain_deadline.has_passed() || self.plan.follower.is_stale() {
                 return Ok(self.drain_chunk());
             }
             match if is_bookmark_due { FromHub::Unknown } else { self.read_hub() } {
@@ -231,25 +231,28 @@ impl WatchStream {
 
     /// Reads the next events from the hub or shard logs. `None` if the deadline or a drain comes first.
     async fn advance(&mut self) -> Option<Next> {
-        let WatchPlan { follower, turn, deadline, .. } = &mut self.plan;
+        let WatchPlan { follower, drain_deadline, deadline, .. } = &mut self.plan;
         tokio::select! {
             biased;
             next = follower.advance() => Some(next),
-            () = turn.wait() => None,
+            () = drain_deadline.wait() => None,
             () = sleep_until(*deadline) => None,
         }
     }
 
     /// Ready when events, a bookmark or the end of the watch may be due.
     fn poll_idle(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        let WatchPlan { follower, turn, deadline, .. } = &mut self.plan;
+        let WatchPlan { follower, drain_deadline, deadline, .. } = &mut self.plan;
         if follower.poll_changed(context).is_ready()
             || follower.is_stale()
-            || turn.poll_changed(context).is_ready()
+            || drain_deadline.poll_changed(context).is_ready()
         {
             return Poll::Ready(());
         }
-        let wake = [self.next_bookmark, turn.instant()].into_iter().flatten().fold(*deadline, Instant::min);
+        let wake = [self.next_bookmark, drain_deadline.instant()]
+            .into_iter()
+            .flatten()
+            .fold(*deadline, Instant::min);
         if self.timer.deadline() != wake {
             self.timer.as_mut().reset(wake);
         }
@@ -281,7 +284,7 @@ impl WatchStream {
         };
         let next = tokio::select! {
             biased;
-            () = self.plan.turn.wait_final() => return Ok(None),
+            () = self.plan.drain_deadline.wait_final() => return Ok(None),
             next = next => next?,
         };
         let Some((bytes, chunk)) = next else { return Ok(Some(self.end_initial_events())) };

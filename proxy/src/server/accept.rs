@@ -43,16 +43,16 @@ pub struct ConnectionLimits {
     pub connections: usize,
     /// The maximum number of connections per source address, if any. Clients behind a load balancer that
     /// hides their addresses share this limit.
-    pub of_one_address: Option<usize>,
+    pub per_address: Option<usize>,
     /// The maximum number of handshakes in progress.
     pub handshakes: usize,
     /// The maximum number of handshakes computed concurrently.
-    pub turns: usize,
+    pub computed_handshakes: usize,
     /// The handshake timeout.
     pub handshake: Duration,
     /// The timeout of each handshake step while other connections wait for a permit. The listen backlog holds
     /// at most 1,024 connections, so it drains within 1,024 / `handshakes` times this duration.
-    pub hurried: Duration,
+    pub handshake_step_under_load: Duration,
 }
 
 /// The connection and handshake limiter. Clones share the state.
@@ -139,18 +139,18 @@ impl Default for ConnectionLimits {
         let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
         Self {
             connections: 65_536,
-            of_one_address: Some(32_768),
+            per_address: Some(32_768),
             handshakes: (cores * HANDSHAKES_PER_CORE).min(MAX_HANDSHAKES),
-            turns: (cores / 2).max(1),
+            computed_handshakes: (cores / 2).max(1),
             handshake: Duration::from_secs(10),
-            hurried: Duration::from_secs(1),
+            handshake_step_under_load: Duration::from_secs(1),
         }
     }
 }
 
 impl Acceptor {
     pub(super) fn new(limits: ConnectionLimits, metrics: ConnectionMetrics) -> Self {
-        let per_address = limits.of_one_address.unwrap_or(usize::MAX);
+        let per_address = limits.per_address.unwrap_or(usize::MAX);
         Self(Arc::new(Shared {
             limits,
             connections: Arc::new(Semaphore::new(limits.connections)),
@@ -158,7 +158,7 @@ impl Acceptor {
             connections_warned_at: Mutex::default(),
             address_warned_at: Mutex::default(),
             handshakes: Arc::new(Semaphore::new(limits.handshakes)),
-            computing: Semaphore::new(limits.turns),
+            computing: Semaphore::new(limits.computed_handshakes),
             is_accept_waiting: watch::Sender::new(false),
             metrics,
         }))
@@ -236,7 +236,7 @@ impl Acceptor {
         step: impl Future<Output = io::Result<T>>,
         deadline: Instant,
     ) -> Result<T, HandshakeError> {
-        let preempt_at = Instant::now() + self.0.limits.hurried;
+        let preempt_at = Instant::now() + self.0.limits.handshake_step_under_load;
         let mut is_accept_waiting = self.0.is_accept_waiting.subscribe();
         let preempted = async {
             sleep_until(preempt_at).await;

@@ -41,7 +41,7 @@ impl Shards {
             }
         }
         let is_reported = replicas.len() > 1
-            && replicas.iter().any(|link| reach(link, &revisions) == Some(*revisions.end()));
+            && replicas.iter().any(|link| newest_held(link, &revisions) == Some(*revisions.end()));
         let started = Instant::now();
         let read = &read;
         let ask = |link: Link, delay: Option<Duration>| async move {
@@ -86,7 +86,7 @@ impl Shards {
         let current = current.peer()?.index();
         let links = self.inner.links.load();
         let replicas =
-            links.values().filter(|link| link.serves(slots) && reach(link, &(at..=at)) == Some(at));
+            links.values().filter(|link| link.serves(slots) && newest_held(link, &(at..=at)) == Some(at));
         let others = replicas.filter_map(Link::peer).filter(|peer| peer.index() != current);
         others.map(|peer| peer.response_time.patience()).min()
     }
@@ -103,12 +103,12 @@ impl Shards {
             links.values().filter(|link| link.serves(slots)).cloned().collect();
         if replicas.len() > 1 {
             // A local replica's window is short, so its `TooOld` must not hide a node's passing failure.
-            replicas.retain(|link| !link.is_local() || reach(link, revisions).is_some());
+            replicas.retain(|link| !link.is_local() || newest_held(link, revisions).is_some());
             let now = Instant::now();
             replicas.sort_by_cached_key(|link| {
                 let cost = link.peer().map(|peer| peer.response_time.cost(now));
                 let end = *revisions.end();
-                match (reach(link, revisions), cost) {
+                match (newest_held(link, revisions), cost) {
                     (Some(reached), Some(cost)) if reached < end && *revisions.start() == end => {
                         (Reverse(Some(end)), Some(2 * cost + UNREPORTED_MARGIN))
                     }
@@ -121,7 +121,7 @@ impl Shards {
 }
 
 /// How far a replica has come towards the end of `revisions`. `None` if it no longer has their start.
-fn reach(link: &Link, revisions: &RangeInclusive<ResourceVersion>) -> Option<ResourceVersion> {
+fn newest_held(link: &Link, revisions: &RangeInclusive<ResourceVersion>) -> Option<ResourceVersion> {
     let window = link.status()?.window;
     (window.floor <= *revisions.start()).then(|| window.frontier.min(*revisions.end()))
 }

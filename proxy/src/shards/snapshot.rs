@@ -148,9 +148,9 @@ impl Snapshot {
     }
 
     /// Makes further reads wait for a node that pauses. Call it once a failure would abort the response.
-    pub(crate) fn be_patient(&mut self) {
-        let is_patient = !self.shards.are_local;
-        self.readers.iter_mut().for_each(|reader| reader.is_patient = is_patient);
+    pub(crate) fn retry_reads(&mut self) {
+        let retries_reads = !self.shards.are_local;
+        self.readers.iter_mut().for_each(|reader| reader.retries_reads = retries_reads);
     }
 
     /// Puts back the items that were taken last.

@@ -33,7 +33,6 @@ const PROOF_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The result of comparing a whole mirror with upstream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Comparison {
     /// The history that was compared.
     pub history: History,

@@ -30,7 +30,7 @@ pub(super) async fn from_list(
     };
     // Compose the bookmark if upstream does not support `sendInitialEvents`.
     let bookmark = template.unwrap_or_else(|| BookmarkTemplate::composed(spec));
-    if envelope.says_more {
+    if envelope.has_unknown_fields {
         warn!(resource = %spec.id, "upstream's lists have unknown fields; passing lists through");
     }
     if has_unknown_columns {
@@ -39,7 +39,7 @@ pub(super) async fn from_list(
     Ok(MirrorFacts {
         list_kind: envelope.kind.as_str().into(),
         warnings,
-        lists_say_more: envelope.says_more || has_unknown_columns,
+        has_unknown_list_fields: envelope.has_unknown_fields || has_unknown_columns,
         bookmark,
     })
 }

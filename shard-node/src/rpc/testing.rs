@@ -70,7 +70,7 @@ pub(super) fn facts(list_kind: &str) -> Arc<MirrorFacts> {
     Arc::new(MirrorFacts {
         list_kind: list_kind.into(),
         warnings: Vec::new(),
-        lists_say_more: false,
+        has_unknown_list_fields: false,
         bookmark,
     })
 }
@@ -272,7 +272,7 @@ pub(super) fn registration(mirror: MirrorNumber, id: u64) -> Registration {
 pub(super) fn summarize(part: &FlushEntry) -> String {
     use weir_core::message::FromNode as Message;
     match part {
-        FlushEntry::Node(Message::Said(statement)) => {
+        FlushEntry::Node(Message::Statement(statement)) => {
             let events = statement.events().iter().map(|delivery| {
                 let tags: Vec<_> =
                     delivery.tags.iter().map(|(id, kind)| format!("{kind:?}->{}", id.0)).collect();

@@ -266,7 +266,7 @@ impl Outbox {
     /// Requests an immediate wakeup once the frontier reaches `at`.
     pub fn flush_at(&self, at: ResourceVersion) {
         let mut queue = self.queue.lock();
-        if let Some(FromNode::Said(statement)) = queue.messages.back()
+        if let Some(FromNode::Statement(statement)) = queue.messages.back()
             && statement.to() >= at
         {
             drop(queue);
@@ -278,7 +278,7 @@ impl Outbox {
 
     fn push(&self, message: FromNode) {
         let mut queue = self.queue.lock();
-        let is_frontier = matches!(&message, FromNode::Said(statement) if statement.events().is_empty());
+        let is_frontier = matches!(&message, FromNode::Statement(statement) if statement.events().is_empty());
         let is_urgent = queue.reaches(&message) || !is_frontier;
         let is_coalesced = is_frontier && queue.coalesce(&message);
         if !is_coalesced {
@@ -298,7 +298,7 @@ impl OutboxQueue {
     /// Whether this message reaches the awaited revision.
     fn reaches(&mut self, message: &FromNode) -> bool {
         match message {
-            FromNode::Said(statement) => self.awaited.take_if(|at| *at <= statement.to()).is_some(),
+            FromNode::Statement(statement) => self.awaited.take_if(|at| *at <= statement.to()).is_some(),
             FromNode::Restored { .. } | FromNode::History(_) => {
                 self.awaited = None;
                 false
@@ -309,7 +309,8 @@ impl OutboxQueue {
 
     /// Coalesces a frontier with one at the end of the queue. Returns whether it did.
     fn coalesce(&mut self, message: &FromNode) -> bool {
-        let (Some(FromNode::Said(last)), FromNode::Said(statement)) = (self.messages.back_mut(), message)
+        let (Some(FromNode::Statement(last)), FromNode::Statement(statement)) =
+            (self.messages.back_mut(), message)
         else {
             return false;
         };

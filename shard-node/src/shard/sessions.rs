@@ -216,6 +216,6 @@ impl SessionState {
         let after = std::mem::replace(&mut self.position, to);
         let statement = Statement::new(source, after, to, deliveries)
             .expect("a store applies changes in order of revision");
-        Some(FromNode::Said(statement))
+        Some(FromNode::Statement(statement))
     }
 }

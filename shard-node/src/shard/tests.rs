@@ -51,7 +51,7 @@ fn a_registration_sees_its_slots_only() {
     open(&mut shard, 1, lower, 9);
     let changes = vec![Pod::in_slots(upper, "b").put(2), Pod::in_slots(lower, "a").put(3)];
     let messages = apply(&mut shard, 1, 3, changes);
-    let [FromNode::Said(statement)] = messages.as_slice() else { panic!("{messages:?}") };
+    let [FromNode::Statement(statement)] = messages.as_slice() else { panic!("{messages:?}") };
     assert_eq!(statement.events().iter().map(|event| event.rv).collect::<Vec<_>>(), [rv(3)]);
 }
 
@@ -70,10 +70,12 @@ fn credit_for_an_id_that_is_gone_is_dropped() {
     let mut shard = shard(SlotSet::ALL);
     open(&mut shard, 1, SlotSet::ALL, 0);
     let messages = apply(&mut shard, 1, 2, vec![Pod::new("ns", "a", "u").put(2)]);
-    assert!(matches!(messages.as_slice(), [FromNode::Left { at, .. }, FromNode::Said(_)] if *at == rv(1)));
+    assert!(
+        matches!(messages.as_slice(), [FromNode::Left { at, .. }, FromNode::Statement(_)] if *at == rv(1))
+    );
     assert!(shard.on_session(SESSION, ToNode::Credit(OpenId(1), Credit(5))).is_empty());
     let messages = apply(&mut shard, 2, 3, vec![Pod::new("ns", "a", "u").put(3)]);
-    let [FromNode::Said(statement)] = messages.as_slice() else { panic!("{messages:?}") };
+    let [FromNode::Statement(statement)] = messages.as_slice() else { panic!("{messages:?}") };
     assert!(statement.events().is_empty());
 }
 
@@ -82,7 +84,7 @@ fn an_event_for_many_interests_is_sent_once() {
     let mut shard = shard(SlotSet::ALL);
     (0..5).for_each(|id| drop(open(&mut shard, id, SlotSet::ALL, 9)));
     let messages = apply(&mut shard, 1, 2, vec![Pod::new("ns", "a", "u").put(2)]);
-    let [FromNode::Said(statement)] = messages.as_slice() else { panic!("{messages:?}") };
+    let [FromNode::Statement(statement)] = messages.as_slice() else { panic!("{messages:?}") };
     let [event] = statement.events() else { panic!("{statement:?}") };
     assert_eq!(event.tags.len(), 5);
 }
@@ -101,7 +103,7 @@ fn f8_a_new_list_ends_every_registration_before_its_frontier_is_sent() {
     let mut shard = shard(SlotSet::ALL);
     open(&mut shard, 1, SlotSet::ALL, 9);
     let messages: Vec<_> = list(&mut shard, 7).into_iter().map(|(_, message)| message).collect();
-    let [FromNode::TooOld(OpenId(1)), FromNode::Said(frontier)] = messages.as_slice() else {
+    let [FromNode::TooOld(OpenId(1)), FromNode::Statement(frontier)] = messages.as_slice() else {
         panic!("{messages:?}")
     };
     assert_eq!((frontier.to(), frontier.events().len()), (rv(7), 0));
@@ -119,7 +121,7 @@ fn a_restore_ends_all_registrations_and_reports_the_highest_frontier() {
     assert_eq!((shard.window(), shard.interests()), (None, 0));
     // The new history's list is installed although its revision is lower.
     let messages: Vec<_> = list(&mut shard, 9).into_iter().map(|(_, message)| message).collect();
-    assert!(matches!(messages.as_slice(), [FromNode::Said(frontier)] if frontier.to() == rv(9)));
+    assert!(matches!(messages.as_slice(), [FromNode::Statement(frontier)] if frontier.to() == rv(9)));
 }
 
 #[test]
@@ -153,7 +155,7 @@ fn edit_names(shard: &mut MirrorShard, edit: u64, added: &[&str], removed: &[&st
 /// The revisions of the events in these messages.
 fn events(messages: &[FromNode]) -> Vec<u64> {
     let statements = messages.iter().filter_map(|message| match message {
-        FromNode::Said(statement) => Some(statement.events()),
+        FromNode::Statement(statement) => Some(statement.events()),
         _ => None,
     });
     statements.flatten().map(|event| event.rv.get()).collect()
@@ -192,7 +194,7 @@ fn the_credit_of_a_name_set_is_that_of_all_names() {
     open_names(&mut shard, &["a", "b", "c"], 2);
     let pod = |name: &str, at| Pod::new("ns", name, &format!("uid-{name}")).put(at);
     let messages = apply(&mut shard, 1, 6, vec![pod("a", 2), pod("b", 3), pod("c", 4), pod("a", 5)]);
-    let [FromNode::Said(first), FromNode::Left { id: OpenId(1), at }, FromNode::Said(rest)] =
+    let [FromNode::Statement(first), FromNode::Left { id: OpenId(1), at }, FromNode::Statement(rest)] =
         messages.as_slice()
     else {
         panic!("{messages:?}")
@@ -206,7 +208,10 @@ fn a_new_list_and_another_history_end_a_name_set_once() {
     let mut shard = shard(SlotSet::ALL);
     open_names(&mut shard, &["a", "b", "c"], 2);
     let messages: Vec<_> = list(&mut shard, 7).into_iter().map(|(_, message)| message).collect();
-    assert!(matches!(messages.as_slice(), [FromNode::TooOld(OpenId(1)), FromNode::Said(_)]), "{messages:?}");
+    assert!(
+        matches!(messages.as_slice(), [FromNode::TooOld(OpenId(1)), FromNode::Statement(_)]),
+        "{messages:?}"
+    );
     open_names(&mut shard, &["a", "b", "c"], 2);
     assert_eq!(shard.registered(SESSION, OpenId(1)).count, 4);
     shard.on_feed(FeedMessage::Restored(History::new(1)), Duration::ZERO).unwrap();

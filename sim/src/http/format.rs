@@ -110,7 +110,7 @@ impl ResponseFormat {
                 // In a Table, the newer release has another column instead.
                 let mut metadata = list_metadata(page);
                 metadata.remove("summary");
-                table::table(metadata, rows.collect(), page.says_more).to_text()
+                table::table(metadata, rows.collect(), page.has_unknown_fields).to_text()
             }
         };
         match self.layout {
@@ -278,7 +278,7 @@ fn list_metadata(page: &Page) -> Node {
     if let Some(remaining) = page.remaining {
         metadata.set("remainingItemCount", Node::from(remaining));
     }
-    if page.says_more {
+    if page.has_unknown_fields {
         metadata.set("summary", Node::from("new"));
     }
     metadata

@@ -78,7 +78,7 @@ pub(super) async fn list(request: &ResourceRequest, options: ValidatedOptions) -
     let id = request.inner.id;
     let mut page = request.inner.retry_until_ready(|cluster, wait| cluster.list(id, &query, wait)).await?;
 
-    page.says_more = request
+    page.has_unknown_fields = request
         .inner
         .sim
         .lock_cluster(|cluster| cluster.rules(id).take_one("list", Some(request.resource), Effect::SayMore));

@@ -114,7 +114,7 @@ pub(super) fn delete_all(request: &ResourceRequest) -> Result<Reply, Status> {
         }
     }
     let rv = items.last().map_or(ResourceVersion::ZERO, |object| object.rv());
-    let page = Page { items, rv, next: None, remaining: None, says_more: false };
+    let page = Page { items, rv, next: None, remaining: None, has_unknown_fields: false };
     Ok(Reply::json(200, options.form.list(&request.info, &page)))
 }
 

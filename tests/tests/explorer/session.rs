@@ -100,7 +100,7 @@ impl Session {
     /// Records a message that the proxy has received.
     pub(crate) fn on_message(&mut self, message: &FromNode) {
         match message {
-            FromNode::Said(statement) => self.frontier = self.frontier.max(statement.to()),
+            FromNode::Statement(statement) => self.frontier = self.frontier.max(statement.to()),
             FromNode::Restored { history, .. } | FromNode::History(history) => {
                 self.history = *history;
                 self.frontier = ResourceVersion::ZERO;

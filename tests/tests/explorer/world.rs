@@ -282,7 +282,7 @@ impl World {
         let Proxy { merges, sessions, .. } = &self.proxies[proxy];
         let is_later = |message: &FromNode| match message {
             FromNode::Restored { history, .. } | FromNode::History(history) => *history > merges.history(),
-            FromNode::Said(_) | FromNode::Live { .. } | FromNode::Left { .. } => false,
+            FromNode::Statement(_) | FromNode::Live { .. } | FromNode::Left { .. } => false,
             FromNode::Named { .. } | FromNode::NotMine(_) | FromNode::TooOld(_) => false,
         };
         self.shards.iter().all(|shard| shard.node.store().history() <= merges.history())

@@ -22,7 +22,7 @@ fn g7_left_reports_the_last_position_sent_not_the_frontier() {
     script.write(0, "b");
     script.feed(0, 4);
     let messages: Vec<_> = script.from_nodes[0].iter().collect();
-    let [FromNode::Left { at, .. }, FromNode::Said(frontier)] = messages.as_slice() else {
+    let [FromNode::Left { at, .. }, FromNode::Statement(frontier)] = messages.as_slice() else {
         panic!("{messages:?}")
     };
     assert_eq!(
@@ -40,7 +40,9 @@ fn g7_an_event_withheld_in_the_middle_of_a_statement() {
     script.write_pods(0, 0..4);
     script.feed(0, 5);
     let messages: Vec<_> = script.from_nodes[0].iter().collect();
-    let [FromNode::Said(first), FromNode::Left { at, .. }, FromNode::Said(rest)] = messages.as_slice() else {
+    let [FromNode::Statement(first), FromNode::Left { at, .. }, FromNode::Statement(rest)] =
+        messages.as_slice()
+    else {
         panic!("{messages:?}")
     };
     assert_eq!((first.after(), first.to(), first.events().len()), (rv(1), rv(3), 2));
@@ -96,7 +98,7 @@ fn g8_a_frontier_follows_the_events_before_it() {
     script.feed(0, 4);
     let mut position = rv(1);
     for message in &script.from_nodes[0] {
-        let FromNode::Said(statement) = message else { panic!("{message:?}") };
+        let FromNode::Statement(statement) = message else { panic!("{message:?}") };
         assert_eq!(statement.after(), position, "each begins where the last one ended");
         assert!(statement.events().iter().all(|event| event.rv > statement.after()));
         position = statement.to();

@@ -14,10 +14,10 @@ use crate::world::{Settings, World};
 
 /// The per-client limits of these tests.
 const SMALL_LIMITS: InFlightLimits =
-    InFlightLimits { lists: 6, bytes: 1 << 30, watches: 20, late: 2, interests: 5 };
+    InFlightLimits { lists: 6, bytes: 1 << 30, watches: 20, lagging_watches: 2, interests: 5 };
 
 fn small_limits(settings: &mut Settings) {
-    settings.limits = ClientLimits { of_one: SMALL_LIMITS, ..ClientLimits::default() };
+    settings.limits = ClientLimits { per_client: SMALL_LIMITS, ..ClientLimits::default() };
     let right = PolicyRule::new(&["get", "list", "watch"], "", &["configmaps"]);
     settings.sim.users.push(("noisy-token".to_owned(), User::named("noisy").with_rule(right)));
 }

@@ -31,7 +31,7 @@ async fn stalled_handshakes_delay_neither_open_streams_nor_new_clients() {
     const HANDSHAKES: usize = 16;
     let world = World::with(181, |settings| {
         settings.connection_limits.handshakes = HANDSHAKES;
-        settings.connection_limits.hurried = Duration::from_millis(100);
+        settings.connection_limits.handshake_step_under_load = Duration::from_millis(100);
     })
     .await;
     let maps = world.collection("configmaps");
@@ -92,7 +92,7 @@ async fn a_connection_over_the_limit_waits_until_another_closes() {
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connections_over_the_per_address_limit_are_closed() {
-    let world = World::with(184, |settings| settings.connection_limits.of_one_address = Some(2)).await;
+    let world = World::with(184, |settings| settings.connection_limits.per_address = Some(2)).await;
     let list = Selection::all(&world.collection("configmaps")).path("resourceVersion=0");
     let others = [0; 2].map(|_| world.client.with_new_connection());
     for other in &others {

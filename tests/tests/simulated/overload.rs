@@ -205,8 +205,8 @@ async fn ov09_a_loop_of_expired_watches_is_rate_limited_before_reaching_upstream
     let world = World::with(153, |settings| {
         settings.use_small_window();
         settings.sim.cluster.watch_history = 5;
-        settings.limits.refusals = RateLimit { a_second: 1, at_once: 30 };
-        settings.limits.of_one.watches = 10;
+        settings.limits.rejections = RateLimit { per_second: 1, burst: 30 };
+        settings.limits.per_client.watches = 10;
         reader(settings, "broken");
         reader(settings, "other");
     })
@@ -247,8 +247,8 @@ async fn ov09_a_loop_of_expired_watches_is_rate_limited_before_reaching_upstream
 async fn ov09_a_loop_of_full_lists_is_rate_limited_before_reaching_upstream() {
     let world = World::with(154, |settings| {
         settings.shape.config_maps = 500;
-        settings.limits.list_bytes = RateLimit { a_second: 1, at_once: 2 << 20 };
-        settings.limits.large = 64 << 10;
+        settings.limits.list_bytes = RateLimit { per_second: 1, burst: 2 << 20 };
+        settings.limits.large_list_bytes = 64 << 10;
         reader(settings, "greedy");
         reader(settings, "other");
     })

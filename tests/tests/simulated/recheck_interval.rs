@@ -61,7 +61,7 @@ async fn a_short_limit_shortens_the_interval_and_ends_no_healthy_watch() {
         for seconds in [3, 60] {
             let world = start(895, |settings| {
                 settings.authorizers = authorizers;
-                settings.recheck_limits.unanswered = Duration::from_secs(seconds);
+                settings.recheck_limits.max_outage = Duration::from_secs(seconds);
             })
             .await;
             let mut watch = watch(&world, &world.client, "late").await;

@@ -14,9 +14,10 @@ use crate::world::{ADMIN, BOB, World};
 const OWN: &str = "/api/v1/namespaces/team-0/configmaps?watch=1&resourceVersion=0&sendInitialEvents=false&resourceVersionMatch=NotOlderThan";
 
 /// Starts a world with this minimum re-check interval.
-async fn world(seed: u64, soonest: Duration) -> World {
+async fn world(seed: u64, min_interval: Duration) -> World {
     World::with(seed, |settings| {
-        settings.recheck_limits = RecheckLimits { interval: soonest, soonest, ..RecheckLimits::default() };
+        settings.recheck_limits =
+            RecheckLimits { interval: min_interval, min_interval, ..RecheckLimits::default() };
         settings.before = with_bindings;
     })
     .await
@@ -79,8 +80,8 @@ async fn au07_a_watch_ends_cleanly_when_its_permission_is_revoked() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn au07_a_watch_ends_when_its_certificate_expires() {
     let world = World::with(75, |settings| {
-        let soonest = Duration::from_millis(200);
-        settings.recheck_limits = RecheckLimits { soonest, ..RecheckLimits::default() };
+        let min_interval = Duration::from_millis(200);
+        settings.recheck_limits = RecheckLimits { min_interval, ..RecheckLimits::default() };
         settings.has_certificates = true;
     })
     .await;
@@ -149,10 +150,13 @@ async fn au07_subjects_of_a_deleted_binding_are_rechecked_first() {
 
 #[tokio::test(start_paused = true)]
 async fn au07_a_watch_ends_after_the_grace_period_when_rechecks_fail() {
-    let unanswered = Duration::from_secs(3);
+    let max_outage = Duration::from_secs(3);
     let world = World::with(74, |settings| {
-        let limits =
-            RecheckLimits { soonest: Duration::from_millis(100), unanswered, ..RecheckLimits::default() };
+        let limits = RecheckLimits {
+            min_interval: Duration::from_millis(100),
+            max_outage,
+            ..RecheckLimits::default()
+        };
         settings.recheck_limits = limits;
     })
     .await;
@@ -163,7 +167,7 @@ async fn au07_a_watch_ends_after_the_grace_period_when_rechecks_fail() {
     }
     assert_ends(&mut watch).await;
     let lasted = started_at.elapsed();
-    assert!(lasted > unanswered - Duration::from_secs(1), "{lasted:?}");
+    assert!(lasted > max_outage - Duration::from_secs(1), "{lasted:?}");
     assert_one_revocation(&world, "unanswered").await;
 }
 

@@ -201,7 +201,14 @@ impl TargetArguments {
             pid.usage().map_err(|error| CliError::usage("--pid", error))?;
         }
         let name = target.authority().to_owned();
-        Ok(Endpoint { name, target, pids, writes: None, manner: options, lifecycle: lifecycle.clone() })
+        Ok(Endpoint {
+            name,
+            target,
+            pids,
+            writes: None,
+            client_options: options,
+            lifecycle: lifecycle.clone(),
+        })
     }
 }
 

@@ -257,7 +257,7 @@ impl JsonReader {
             }
             ListField::Other => {
                 self.read::<IgnoredAny>("an unknown key", value)?;
-                self.envelope.says_more = true;
+                self.envelope.has_unknown_fields = true;
             }
         }
         Ok(())
@@ -269,7 +269,7 @@ impl JsonReader {
         self.envelope.continue_token = meta.continue_token.filter(|token| !token.is_empty());
         self.envelope.remaining_item_count = meta.remaining_item_count;
         self.envelope.shard_selector = meta.shard_info.and_then(|info| info.selector);
-        self.envelope.says_more |= !meta.unknown_fields.is_empty();
+        self.envelope.has_unknown_fields |= !meta.unknown_fields.is_empty();
         Ok(())
     }
 

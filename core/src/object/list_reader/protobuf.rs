@@ -67,7 +67,7 @@ impl ProtobufReader {
                     match number {
                         1 => self.metadata(span).map_err(|_| ListError::NoResourceVersion)?,
                         2 => return Ok(Some(&self.buffer[span.range()])),
-                        _ => self.envelope.says_more = true,
+                        _ => self.envelope.has_unknown_fields = true,
                     }
                 }
                 BodyPart::Envelope => {
@@ -178,7 +178,7 @@ impl ProtobufReader {
                     self.envelope.shard_selector = selector.map(|(_, text)| text);
                 }
                 // Field 1 is the deprecated `selfLink`, which is empty.
-                (number, _) => self.envelope.says_more |= number > 5,
+                (number, _) => self.envelope.has_unknown_fields |= number > 5,
             }
         }
         Ok(())
@@ -254,7 +254,7 @@ mod tests {
             continue_token: Some("abc".into()),
             remaining_item_count: Some(7),
             shard_selector: Some("s".into()),
-            says_more: false,
+            has_unknown_fields: false,
         };
         assert_eq!(envelope, expected);
         for size in 1..body.len() {
@@ -266,10 +266,10 @@ mod tests {
     fn en03_unknown_list_fields_are_detected() {
         let more = body(&metadata("10").text(999, "new"));
         let (items, envelope) = read(std::iter::once(&more[..])).unwrap();
-        assert_eq!((items.len(), envelope.says_more), (2, true));
+        assert_eq!((items.len(), envelope.has_unknown_fields), (2, true));
         let list = Message::default().nested(1, &metadata("10")).text(3, "new");
         let top_level = list.enveloped(&Message::type_meta("v1", "ConfigMapList"));
-        assert!(read(std::iter::once(&top_level[..])).unwrap().1.says_more);
+        assert!(read(std::iter::once(&top_level[..])).unwrap().1.has_unknown_fields);
     }
 
     /// The body is kube-apiserver's response for an empty PodList.

@@ -1,6 +1,6 @@
-//! Brings the grants that are in doubt forward in the periodic round, to [`RecheckLimits::soonest`] after their last allow.
+//! Brings the grants that are in doubt forward in the periodic round, to [`RecheckLimits::min_interval`] after their last allow.
 //!
-//! [`RecheckLimits::soonest`]: super::RecheckLimits::soonest
+//! [`RecheckLimits::min_interval`]: super::RecheckLimits::min_interval
 
 use tokio::time::Instant;
 
@@ -30,13 +30,13 @@ impl WatchGrants {
         let Some(grants) = state.callers.get(&caller_key) else { return };
         let hastened = grants.keys.iter().filter_map(|key| {
             let shared = state.reviews.get(key)?;
-            let soonest = shared.allowed_at + self.limits.soonest;
+            let min_interval = shared.allowed_at + self.limits.min_interval;
             // A review that is due soon anyway stays, so one that has failed keeps its delay.
-            let is_waiting = matches!(shared.due, Due::Round(at) if at > now + self.limits.soonest);
+            let is_waiting = matches!(shared.due, Due::Round(at) if at > now + self.limits.min_interval);
             let read = &shared.attributes;
             (is_waiting
                 && is_in_doubt(grants.identity.as_deref(), read.local(), read.namespace(), shared.allowed_at))
-            .then_some((*key, soonest))
+            .then_some((*key, min_interval))
         });
         for (key, at) in hastened.collect::<Vec<_>>() {
             state.schedule(key, at, now);
@@ -55,7 +55,7 @@ impl WatchGrants {
         let is_waiting = grants.authentication_due.is_some() && grants.attempted_at.is_none();
         let last = grants.authentication.as_ref().map(|known| known.sent_at);
         if let Some(last) = last.filter(|last| is_waiting && is_in_doubt(*last))
-            && state.schedule_authentication(caller_key, last + self.limits.soonest)
+            && state.schedule_authentication(caller_key, last + self.limits.min_interval)
         {
             self.wake_rechecks();
         }

@@ -120,7 +120,7 @@ impl WatchGrants {
             Some(Credential::Invalid) => others.append(&mut allowed),
             Some(Credential::Unwatched) => {
                 confirmed_at = authentication.sent_at;
-                let retry_at = grants.attempted_at.map(|at| at.max(confirmed_at) + self.limits.soonest);
+                let retry_at = grants.attempted_at.map(|at| at.max(confirmed_at) + self.limits.min_interval);
                 let due_at = retry_at.unwrap_or(confirmed_at + self.limits.interval);
                 is_rescheduled = state.schedule_authentication(caller_key, due_at);
             }

@@ -30,7 +30,7 @@ impl Fixture {
     fn new() -> Self {
         let decisions = DecisionCache::new(DecisionLimits::default(), DecisionMetrics::default());
         let limits = RecheckLimits::default();
-        let grants = Arc::new(WatchGrants::new(RecheckLimits { interval: limits.soonest, ..limits }));
+        let grants = Arc::new(WatchGrants::new(RecheckLimits { interval: limits.min_interval, ..limits }));
         Self { grants, decisions, now: Instant::now() }
     }
 

@@ -113,7 +113,7 @@ impl Authorizer {
         };
         timeout(QUEUE_TIMEOUT, wait).await.map_err(|_| {
             self.decision_metrics.count(DecisionSource::QueueTimeout);
-            NoPermit::Crowded
+            NoPermit::QueueFull
         })
     }
 

@@ -59,7 +59,7 @@ impl Rechecks {
     /// Checks all open watches once in each round, which notices any change of pods, service accounts,
     /// certificates and the inputs' state. RBAC changes are also evaluated as they arrive.
     async fn evaluate_locally(&self) {
-        let mut rounds = tokio::time::interval(self.grants().limits().soonest.max(MIN_INTERVAL));
+        let mut rounds = tokio::time::interval(self.grants().limits().min_interval.max(MIN_INTERVAL));
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut was_blind = false;
         for round in 0_u64.. {
@@ -110,7 +110,7 @@ impl Rechecks {
     async fn send_reviews(&self) {
         let mut bucket = rate_limiter(self.rate, Instant::now());
         let mut in_flight = FuturesUnordered::new();
-        let scan_interval = (self.grants().limits().unanswered / EXPIRY_SCANS).max(MIN_INTERVAL);
+        let scan_interval = (self.grants().limits().max_outage / EXPIRY_SCANS).max(MIN_INTERVAL);
         let mut scans = tokio::time::interval(scan_interval);
         loop {
             let mut wake_at = None;
@@ -133,7 +133,7 @@ impl Rechecks {
                     }
                     Step::Authenticate(caller_key, caller) => {
                         bucket.take(1, now);
-                        let max_age = self.grants().limits().soonest;
+                        let max_age = self.grants().limits().min_interval;
                         in_flight.push(self.identify(caller_key, caller, max_age).right_future());
                         continue;
                     }

@@ -6,15 +6,16 @@ use weir_core::interest::{Interest, Scope};
 
 use super::*;
 
-const FEW: InFlightLimits = InFlightLimits { lists: 2, bytes: 1_000, watches: 2, late: 1, interests: 2 };
+const FEW: InFlightLimits =
+    InFlightLimits { lists: 2, bytes: 1_000, watches: 2, lagging_watches: 1, interests: 2 };
 
-fn few(of_all: InFlightLimits) -> ClientLimiter {
-    ClientLimiter::new(ClientLimits { of_one: FEW, of_all, ..LIMITS })
+fn few(total: InFlightLimits) -> ClientLimiter {
+    ClientLimiter::new(ClientLimits { per_client: FEW, total, ..LIMITS })
 }
 
 /// Global limits that fit about three clients.
 fn for_three() -> ClientLimiter {
-    few(InFlightLimits { lists: 6, bytes: 3_000, watches: 6, late: 2, interests: 3 })
+    few(InFlightLimits { lists: 6, bytes: 3_000, watches: 6, lagging_watches: 2, interests: 3 })
 }
 
 /// Admits a request and returns a response body that never ends.
@@ -103,7 +104,7 @@ fn watched(clients: &ClientLimiter, token: &str, interest: &Interest) -> Result<
 async fn interests_are_counted_once_however_many_watch_them() {
     let wide = InFlightLimits { watches: 100, interests: 2, ..FEW };
     let all = InFlightLimits { watches: 100, interests: 3, ..FEW };
-    let clients = ClientLimiter::new(ClientLimits { of_one: wide, of_all: all, ..LIMITS });
+    let clients = ClientLimiter::new(ClientLimits { per_client: wide, total: all, ..LIMITS });
     let mut guards = Vec::new();
     for name in ["a", "b", "a", "b"] {
         guards.push(watched(&clients, "greedy", &in_namespace(name)).unwrap());

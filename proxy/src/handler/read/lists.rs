@@ -35,7 +35,7 @@ impl MirrorRead<'_> {
     /// Serves a list. If the proof times out and the fallback limiter is full, retries the mirror for 3 s.
     pub(super) async fn list(&self, scope: &ReadScope, options: &ListOptions) -> Result<Verdict, Status> {
         let request = self.context.request;
-        let intent = options.list_intent(scope.reach)?;
+        let intent = options.list_intent(scope.list_scope)?;
         if let Some(permit) = self.direct_permit(scope, &intent).await {
             return Ok(Verdict::direct(permit));
         }
@@ -46,7 +46,7 @@ impl MirrorRead<'_> {
         let verdict = tokio::select! {
             biased;
             verdict = self.list_from_mirror(scope, &intent, ProofFallback::Upstream) => verdict?,
-            () = self.until_hurried(&intent) => Verdict::free(Pass::ShortTimeout),
+            () = self.until_half_timeout(&intent) => Verdict::free(Pass::ShortTimeout),
         };
         let Verdict::Pass(pass, _) = verdict else { return Ok(verdict) };
         let reason = pass.reason();
@@ -63,14 +63,14 @@ impl MirrorRead<'_> {
             Ok(permit) => return Ok(Verdict::admitted(pass, permit)),
             Err(rejection) => rejection,
         };
-        match self.list_from_mirror(scope, &intent, ProofFallback::Nobody).await {
+        match self.list_from_mirror(scope, &intent, ProofFallback::None).await {
             Ok(verdict @ Verdict::Respond(_)) => Ok(verdict),
             _ => Err(rejection.into()),
         }
     }
 
     /// Stops waiting for the proof after half of the client's `timeout`, so that upstream still has time to respond.
-    async fn until_hurried(&self, intent: &ListIntent) {
+    async fn until_half_timeout(&self, intent: &ListIntent) {
         let limit = self.context.time_left() / 2;
         let is_short = !limit.is_zero() && limit < self.mirror.proofs().timeout();
         if is_short && matches!(intent.at, ListAt::Latest(Freshness::Consistent)) {
@@ -108,26 +108,26 @@ impl MirrorRead<'_> {
             mirror: &self.mirror,
             interest: scope.interest.clone(),
             namespace: scope.namespace.as_deref(),
-            reach: scope.reach,
-            otherwise: fallback,
+            list_scope: scope.list_scope,
+            fallback,
         };
         let representation = self.mirror.spec().id.representation;
         // Read the facts first: facts learned during the read belong to a later state.
         let Some(facts) = self.mirror.facts() else {
             return Ok(Verdict::free(Pass::Loading));
         };
-        if facts.lists_say_more && representation.has_columns() {
+        if facts.has_unknown_list_fields && representation.has_columns() {
             return Ok(Verdict::free(Pass::Table));
         }
         // Upstream may ignore a shard selector.
-        if facts.lists_say_more && scope.interest.shard.is_none() {
+        if facts.has_unknown_list_fields && scope.interest.shard.is_none() {
             return Ok(Verdict::free(Pass::UnknownListField));
         }
         let cache = self.gzip_segments().filter(|_| representation.is_repeatable() && !self.format.is_pretty);
         let is_long = intent.limit.is_none_or(|limit| limit.get() > SHORT_PAGE_OBJECTS);
         let transfer = if cache.is_some() && is_long { Transfer::Entries } else { Transfer::Objects };
         let (meta, items, proof) = match request.serve(intent, transfer, self.context.guard).await {
-            ListOutcome::Answer(meta, items, proof) => (meta, items, proof),
+            ListOutcome::Served(meta, items, proof) => (meta, items, proof),
             ListOutcome::Pass(pass) => return Ok(Verdict::free(self.with_missing_shard(pass))),
             ListOutcome::Refuse(status) => return Err(status),
         };
@@ -153,7 +153,7 @@ impl MirrorRead<'_> {
             return ListSize::Object;
         }
         let is_page = intent.limit.is_some_and(|limit| limit.get() < ONE_AT_A_TIME_OBJECTS as u64);
-        let (false, ListScope::Collection, Some(newest)) = (is_page, scope.reach, self.mirror.newest())
+        let (false, ListScope::Collection, Some(newest)) = (is_page, scope.list_scope, self.mirror.newest())
         else {
             return ListSize::Small;
         };

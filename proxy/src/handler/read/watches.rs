@@ -73,7 +73,7 @@ impl MirrorRead<'_> {
         let RequestContext { parts, guard, .. } = self.context;
         let mut is_compressed = false;
         let (body, proof) = match outcome {
-            WatchOutcome::Answer(mut plan, proof) => {
+            WatchOutcome::Served(mut plan, proof) => {
                 plan.frames.set_clock(self.proxy.passthrough.clock());
                 let cache =
                     self.gzip_segments().filter(|_| options.streams_list() && plan.is_streamed_list());
@@ -127,7 +127,7 @@ impl MirrorRead<'_> {
         let outcome =
             timeout(PROOF_TIMEOUT.min(self.context.time_left() / 2), started).await.ok()?.ok()??;
         match (&outcome, freshness) {
-            (WatchOutcome::Answer(plan, _), Freshness::NotOlderThan(wanted))
+            (WatchOutcome::Served(plan, _), Freshness::NotOlderThan(wanted))
                 if plan.follower.cursor() < wanted =>
             {
                 None
@@ -190,8 +190,8 @@ impl MirrorRead<'_> {
             }
             Err(rejection) => Some(rejection),
         };
-        match (request.start(ProofFallback::Nobody, transfer, self.context.guard).await?, rejection) {
-            (outcome @ WatchOutcome::Answer(..), _) => Ok(outcome),
+        match (request.start(ProofFallback::None, transfer, self.context.guard).await?, rejection) {
+            (outcome @ WatchOutcome::Served(..), _) => Ok(outcome),
             (_, Some(rejection)) => Err(rejection.into()),
             // Upstream has refused the list, as for a caller who may only watch.
             (_, None) => Ok(WatchOutcome::Pass(Pass::Freshness)),
@@ -203,8 +203,8 @@ impl MirrorRead<'_> {
     async fn keep_proving(&self, request: &WatchRequest<'_>, transfer: Transfer) -> WatchOutcome {
         loop {
             sleep(PROOF_TIMEOUT).await;
-            let started = request.start(ProofFallback::Nobody, transfer, self.context.guard).await;
-            if let Ok(outcome @ WatchOutcome::Answer(..)) = started {
+            let started = request.start(ProofFallback::None, transfer, self.context.guard).await;
+            if let Ok(outcome @ WatchOutcome::Served(..)) = started {
                 return outcome;
             }
         }

@@ -246,7 +246,7 @@ impl RemoteMirror {
             session::FlushEntry::Node(message) => message,
         };
         match &message {
-            FromNode::Said(statement) => {
+            FromNode::Statement(statement) => {
                 state.frontier = state.frontier.max(statement.to());
                 state.source = statement.source();
             }

@@ -147,7 +147,7 @@ fn awaited(peer: &Peer) -> Vec<u64> {
 fn one_awaited_revision_is_sent_at_a_time() {
     let (peer, mirror) = peer();
     let to = |at: u64| {
-        FromNodeMessage::Said(Statement::nothing(
+        FromNodeMessage::Statement(Statement::nothing(
             SourceId(1),
             ResourceVersion::ZERO,
             ResourceVersion::new(at),

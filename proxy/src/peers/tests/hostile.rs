@@ -58,7 +58,7 @@ pub(super) fn attached(id: MirrorId) -> FromNode {
     let facts = Some(MirrorFacts {
         list_kind: "PodList".into(),
         warnings: Vec::new(),
-        lists_say_more: false,
+        has_unknown_list_fields: false,
         bookmark,
     });
     FromNode::Attached(Attached { mirror: number(), spec, facts, history: History::FIRST })
@@ -69,7 +69,7 @@ fn flush(message: NodeMessage) -> FromNode {
 }
 
 pub(super) fn nothing(after: u64, to: u64) -> FromNode {
-    flush(NodeMessage::Said(Statement::nothing(SourceId(1), rv(after), rv(to))))
+    flush(NodeMessage::Statement(Statement::nothing(SourceId(1), rv(after), rv(to))))
 }
 
 /// An event of a registration that may not exist.
@@ -82,7 +82,7 @@ fn delivery(at: u64, id: u64) -> FromNode {
         gone: None,
         tags: vec![(OpenId(id), EventKind::Added)],
     };
-    flush(NodeMessage::Said(Statement::new(SourceId(1), rv(at - 1), rv(at), vec![event]).unwrap()))
+    flush(NodeMessage::Statement(Statement::new(SourceId(1), rv(at - 1), rv(at), vec![event]).unwrap()))
 }
 
 fn encoded(message: &FromNode) -> Vec<u8> {

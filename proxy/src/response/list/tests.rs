@@ -25,7 +25,7 @@ fn mirror() -> (MirrorSpec, MirrorFacts) {
         MirrorFacts {
             list_kind: "ConfigMapList".into(),
             warnings: Vec::new(),
-            lists_say_more: false,
+            has_unknown_list_fields: false,
             bookmark,
         },
     )

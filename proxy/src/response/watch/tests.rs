@@ -138,7 +138,7 @@ impl Fixture {
             follower: HubFollower::new(lease, rv(self.listed), shards.history()),
             bookmarks: takes_bookmarks.then(|| BookmarkTemplate::composed(&self.spec)),
             deadline: Instant::now() + Duration::from_secs(300),
-            turn: self.drain.deadline(),
+            drain_deadline: self.drain.deadline(),
         };
         WatchStream::new(plan, None)
     }

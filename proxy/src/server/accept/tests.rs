@@ -57,7 +57,8 @@ impl Fixture {
 
 #[tokio::test]
 async fn a_handshake_waits_for_a_permit_to_compute() {
-    let fixture = Fixture::new(ConnectionLimits { turns: 1, ..ConnectionLimits::default() }).await;
+    let fixture =
+        Fixture::new(ConnectionLimits { computed_handshakes: 1, ..ConnectionLimits::default() }).await;
     let permit = fixture.acceptor.0.computing.acquire().await.unwrap();
     let both = async { tokio::join!(fixture.accepted(), fixture.connected()) };
     let mut both = std::pin::pin!(tokio::time::timeout(DEADLINE, both));
@@ -105,15 +106,23 @@ async fn a_silent_client_times_out_and_plain_http_fails_immediately() {
 #[tokio::test]
 async fn a_stalled_handshake_is_aborted_early_only_while_others_wait() {
     let short = |milliseconds| Duration::from_millis(milliseconds);
-    let alone =
-        ConnectionLimits { handshakes: 1, hurried: short(1), handshake: short(50), ..Default::default() };
+    let alone = ConnectionLimits {
+        handshakes: 1,
+        handshake_step_under_load: short(1),
+        handshake: short(50),
+        ..Default::default()
+    };
     let fixture = Fixture::new(alone).await;
     let _silent = TcpStream::connect(fixture.address).await.unwrap();
     let result = tokio::time::timeout(DEADLINE, fixture.accepted()).await.expect("in time");
     assert!(matches!(result, Err(HandshakeError::Timeout)), "no other connection is waiting");
 
-    let fixture =
-        Fixture::new(ConnectionLimits { handshakes: 1, hurried: short(1), ..Default::default() }).await;
+    let fixture = Fixture::new(ConnectionLimits {
+        handshakes: 1,
+        handshake_step_under_load: short(1),
+        ..Default::default()
+    })
+    .await;
     let _silent = TcpStream::connect(fixture.address).await.unwrap();
     let next = async { tokio::join!(fixture.accepted(), fixture.connected()) };
     let both = async { tokio::join!(fixture.accepted(), next) };
@@ -130,7 +139,7 @@ async fn admit(acceptor: &Acceptor, address: &str) -> Option<HandshakePermit> {
 
 #[tokio::test]
 async fn connections_are_limited_per_address_and_released_on_drop() {
-    let limits = ConnectionLimits { of_one_address: Some(1), ..ConnectionLimits::default() };
+    let limits = ConnectionLimits { per_address: Some(1), ..ConnectionLimits::default() };
     let acceptor = Acceptor::new(limits, ConnectionMetrics::default());
     for [first, same, other] in [
         ["10.0.0.1", "::ffff:10.0.0.1", "10.0.0.2"],
@@ -147,7 +156,7 @@ async fn connections_are_limited_per_address_and_released_on_drop() {
 
 #[tokio::test]
 async fn without_a_per_address_limit_one_address_gets_all_connections() {
-    let limits = ConnectionLimits { of_one_address: None, ..ConnectionLimits::default() };
+    let limits = ConnectionLimits { per_address: None, ..ConnectionLimits::default() };
     let acceptor = Acceptor::new(limits, ConnectionMetrics::default());
     let mut connections = Vec::new();
     for _ in 0..1_000 {

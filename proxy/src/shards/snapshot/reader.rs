@@ -41,7 +41,7 @@ pub(super) struct ShardReader {
     stream: Option<Box<ListStream>>,
     pub(super) transfer: Transfer,
     /// Whether a failed read is retried, because the request can no longer be passed through.
-    pub(super) is_patient: bool,
+    pub(super) retries_reads: bool,
     /// The most bytes of one request.
     pub(super) max_bytes: usize,
     /// The number of objects that make about `REMOTE_CHUNK_BYTES`.
@@ -81,7 +81,7 @@ impl ShardReader {
             link: None,
             stream: None,
             transfer,
-            is_patient: false,
+            retries_reads: false,
             max_bytes: REQUEST_BYTES,
             max_objects: FIRST_REMOTE_CHUNK_OBJECTS,
             buffered: VecDeque::new(),
@@ -208,7 +208,7 @@ impl ShardReader {
         loop {
             match shards.read_any(&self.shard, request.at..=request.at, &read).await {
                 Err(ShardReadError::Empty | ShardReadError::NotReached { .. })
-                    if self.is_patient && Instant::now() < deadline && !is_superseded() => {}
+                    if self.retries_reads && Instant::now() < deadline && !is_superseded() => {}
                 result => return result,
             }
             sleep(RETRY_INTERVAL).await;

@@ -53,7 +53,7 @@ impl Reflector {
         self.learn_release(connection).await?;
         let Some(release) = self.release else { return Ok(true) };
         let is_other_release =
-            self.feed.with_ring(|ring| ring.prerequisite_for(release)) == ReleasePrerequisite::Imprint;
+            self.feed.with_ring(|ring| ring.prerequisite_for(release)) == ReleasePrerequisite::Digest;
         Ok(!is_other_release || !self.plan.on_another_release(instance))
     }
 
@@ -71,7 +71,7 @@ impl Reflector {
         }
         let Some(release) = self.release else { return Ok(true) };
         let prerequisite = self.feed.with_ring(|ring| ring.prerequisite_for(release));
-        if prerequisite == ReleasePrerequisite::Imprint
+        if prerequisite == ReleasePrerequisite::Digest
             && let Err(error) = try_watch(connection, &self.spec, after).await
         {
             // After a 410, the plan tries another instance or relists, so no digest is needed.
@@ -82,8 +82,8 @@ impl Reflector {
         let digest = match prerequisite {
             ReleasePrerequisite::Nothing => None,
             // The digest does not cover the column definitions, and only a list renews them.
-            ReleasePrerequisite::Imprint if self.spec.id.representation.has_columns() => None,
-            ReleasePrerequisite::Imprint => {
+            ReleasePrerequisite::Digest if self.spec.id.representation.has_columns() => None,
+            ReleasePrerequisite::Digest => {
                 compute_digest(connection, &self.spec, release, position, self.timeouts.response).await?
             }
             ReleasePrerequisite::List => None,

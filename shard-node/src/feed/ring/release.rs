@@ -30,7 +30,7 @@ pub enum ReleasePrerequisite {
     /// Nothing.
     Nothing,
     /// A digest: a subscriber holds objects that another release serialized.
-    Imprint,
+    Digest,
     /// A list: a subscriber's objects differ from the current release's serialization.
     List,
 }
@@ -117,7 +117,7 @@ impl Ring {
         if writer.is_none_or(|writer| writer == release) || will_get_digest() {
             ReleasePrerequisite::Nothing
         } else {
-            ReleasePrerequisite::Imprint
+            ReleasePrerequisite::Digest
         }
     }
 

@@ -30,7 +30,9 @@ pub(super) fn messages(parts: &[(MirrorNumber, FlushEntry)]) -> Vec<wire::FromNo
     let mut builder = FlushBuilder::default();
     for (mirror, part) in parts {
         match part {
-            FlushEntry::Node(ShardMessage::Said(statement)) => builder.push_statement(*mirror, statement),
+            FlushEntry::Node(ShardMessage::Statement(statement)) => {
+                builder.push_statement(*mirror, statement)
+            }
             FlushEntry::Node(_) | FlushEntry::Floor(_) => {
                 builder.close_if_full();
                 builder.push(*mirror, part.into());

@@ -80,7 +80,7 @@ fn the_queue_of_a_session_that_does_not_read_is_bounded_by_its_credit() {
     let mut position = rv(9);
     let mut events = 0;
     for message in outbox.take() {
-        if let FromNode::Said(statement) = message {
+        if let FromNode::Statement(statement) = message {
             assert_eq!(statement.after(), position);
             position = statement.to();
             events += statement.events().iter().map(|delivery| delivery.tags.len()).sum::<usize>();

@@ -11,7 +11,7 @@ const MAPS: &str = "/api/v1/configmaps?resourceVersion=1&resourceVersionMatch=No
 async fn start(seed: u64, bytes: u64, change: fn(&mut Settings)) -> World {
     let world = World::over_nodes(seed, |settings| {
         settings.fleet.replica_bytes = Some(0);
-        settings.limits.of_one.bytes = bytes;
+        settings.limits.per_client.bytes = bytes;
         change(settings);
     })
     .await;

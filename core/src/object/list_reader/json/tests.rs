@@ -36,25 +36,25 @@ fn parses_built_in_and_custom_key_order() {
             continue_token: Some("abc".into()),
             remaining_item_count: Some(7),
             shard_selector: Some("s".into()),
-            says_more: false,
+            has_unknown_fields: false,
         }
     );
     let (items, envelope) = read(&[CUSTOM.as_bytes()]).unwrap();
     assert_eq!(items, [r#"{"apiVersion":"e.com/v1","kind":"Foo"}"#]);
     assert_eq!(
-        (envelope.kind.as_str(), envelope.continue_token, envelope.says_more),
+        (envelope.kind.as_str(), envelope.continue_token, envelope.has_unknown_fields),
         ("FooList", None, false)
     );
 }
 
 #[test]
 fn en03_unknown_list_fields_are_detected() {
-    for (list, says_more) in [
+    for (list, has_unknown_fields) in [
         (r#"{"items":[],"metadata":{"resourceVersion":"1","selfLink":"/x"}}"#, false),
         (r#"{"items":[],"metadata":{"resourceVersion":"1","summary":{"a":[1]}}}"#, true),
         (r#"{"items":[],"metadata":{"resourceVersion":"1"},"summary":1}"#, true),
     ] {
-        assert_eq!(read(&[list.as_bytes()]).unwrap().1.says_more, says_more, "{list}");
+        assert_eq!(read(&[list.as_bytes()]).unwrap().1.has_unknown_fields, has_unknown_fields, "{list}");
     }
 }
 

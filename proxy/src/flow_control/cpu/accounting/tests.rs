@@ -39,8 +39,8 @@ fn request(token: &str, connection: &ConnectionClient) -> Parts {
 
 fn clients(turns: usize) -> ClientLimiter {
     let micros = PLENTY.as_micros() as u64;
-    let processor = RateLimit { a_second: micros, at_once: micros };
-    ClientLimiter::new(ClientLimits { turns, processor, ..ClientLimits::default() })
+    let cpu_time = RateLimit { per_second: micros, burst: micros };
+    ClientLimiter::new(ClientLimits { turns, cpu_time, ..ClientLimits::default() })
 }
 
 /// Simulates a successful request by the client with `token`.

@@ -283,7 +283,7 @@ impl TestSession {
     /// Records a message to the merges. Closed and ended registrations receive nothing.
     fn receive(&mut self, message: &FromNode) {
         match message {
-            FromNode::Said(statement) => {
+            FromNode::Statement(statement) => {
                 for delivery in statement.events() {
                     for (id, kind) in &delivery.tags {
                         let event = delivery.for_tag(*kind).expect("an object for everyone");

@@ -18,7 +18,7 @@ fn a_subscriber_gets_the_digest_where_the_new_release_took_over() {
     ring.subscribe(OTHER, at(2));
     assert_eq!(read(&mut ring, ONE), ["release 36"]);
     assert_eq!(ring.prerequisite_for(release(36)), ReleasePrerequisite::Nothing);
-    assert_eq!(ring.prerequisite_for(release(37)), ReleasePrerequisite::Imprint);
+    assert_eq!(ring.prerequisite_for(release(37)), ReleasePrerequisite::Digest);
     ring.set_release(release(37), Some(MirrorDigest::new(rv(4))));
     ring.push(statement(4, 9));
     assert!(ring.demand().is_nothing());

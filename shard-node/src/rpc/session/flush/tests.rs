@@ -21,7 +21,7 @@ fn delivery(at: u64, padding: usize) -> Delivery {
 
 fn statement_part(after: u64, to: u64, events: Vec<Delivery>) -> (MirrorNumber, FlushEntry) {
     let statement = Statement::new(SourceId(3), rv(after), rv(to), events).unwrap();
-    (mirror(), FlushEntry::Node(ShardMessage::Said(statement)))
+    (mirror(), FlushEntry::Node(ShardMessage::Statement(statement)))
 }
 
 fn live(id: u64) -> (MirrorNumber, FlushEntry) {
@@ -41,7 +41,7 @@ fn read(messages: Vec<wire::FromNode>) -> Vec<Vec<(MirrorNumber, FlushEntry)>> {
 fn statements(parts: &[(MirrorNumber, FlushEntry)]) -> Vec<&Statement<Delivery>> {
     let all = parts.iter().map(|(_, part)| part);
     all.filter_map(|part| match part {
-        FlushEntry::Node(ShardMessage::Said(statement)) => Some(statement),
+        FlushEntry::Node(ShardMessage::Statement(statement)) => Some(statement),
         FlushEntry::Node(_) | FlushEntry::Floor(_) => None,
     })
     .collect()
