@@ -10,9 +10,9 @@ mod watch;
 
 use weir_core::{ObjectKey, ResourceVersion};
 
-pub use self::expected::{AcknowledgedWrite, ExpectedState};
-pub use self::list::Freshness;
-pub use self::watch::{WatchCheck, WatchStart};
+pub use self::expected::ExpectedState;
+pub(crate) use self::list::Freshness;
+pub(crate) use self::watch::{WatchCheck, WatchStart};
 
 /// A correctness violation in a response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -27,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 use weir_daemon::Lifecycle;
 use weir_upstream::ServerAccess;
 
-pub use self::body::ResponseBody;
+pub(crate) use self::body::ResponseBody;
 use self::dial::{Http1Sender, Http2Sender};
 pub use self::error::RequestError;
 use self::retry::FailedAttempt;
@@ -66,13 +66,13 @@ pub struct ClientOptions {
 #[derive(Clone, Debug)]
 pub struct ApiRequest {
     /// The method.
-    pub method: Method,
+    pub(crate) method: Method,
     /// Path and query.
-    pub path: String,
+    pub(crate) path: String,
     /// The `Accept` header.
-    pub accept: &'static str,
+    pub(crate) accept: &'static str,
     /// The body's media type and bytes.
-    pub body: Option<(&'static str, Bytes)>,
+    pub(crate) body: Option<(&'static str, Bytes)>,
 }
 
 /// A client with its own connections. Clones share them.
@@ -105,37 +105,37 @@ struct PooledConnection {
 }
 
 /// A successful (2xx) response.
-pub struct ApiResponse {
+pub(crate) struct ApiResponse {
     /// The `weir-answered-by` header; empty for other servers.
-    pub answered_by: String,
+    pub(crate) answered_by: String,
     /// The response body.
-    pub body: ResponseBody,
+    pub(crate) body: ResponseBody,
 }
 
 /// Media types.
 pub mod media_types {
     /// JSON.
-    pub const JSON: &str = "application/json";
+    pub(crate) const JSON: &str = "application/json";
     /// Protobuf, which controllers use for built-in kinds.
-    pub const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
+    pub(crate) const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
     /// Protobuf where the resource has it, as client-go asks.
     pub(crate) const PROTOBUF_OR_JSON: &str = "application/vnd.kubernetes.protobuf,application/json";
     /// A Table, as kubectl asks.
     pub(crate) const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json";
     /// A metadata-only list in JSON.
-    pub const METADATA: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
+    pub(crate) const METADATA: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
     /// A metadata-only list in protobuf.
-    pub const METADATA_PROTOBUF: &str =
+    pub(crate) const METADATA_PROTOBUF: &str =
         "application/vnd.kubernetes.protobuf;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
     /// A JSON merge patch.
-    pub const MERGE_PATCH: &str = "application/merge-patch+json";
+    pub(crate) const MERGE_PATCH: &str = "application/merge-patch+json";
 }
 
 /// The `User-Agent` header.
 const AGENT: &str = concat!("weir-bench/", env!("CARGO_PKG_VERSION"));
 
 /// Timeout for the response headers, and again for the body. It allows for a gigabyte over loopback.
-pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Maximum attempts for a request whose connection closes.
 const MAX_ATTEMPTS: usize = 4;
@@ -148,7 +148,7 @@ const STREAMS_PER_CONNECTION: usize = 90;
 
 impl HttpVersion {
     /// Number of connections needed for `watches` concurrent watches.
-    pub fn connections_for(self, watches: usize) -> usize {
+    pub(crate) fn connections_for(self, watches: usize) -> usize {
         match self {
             Self::Http1 => watches,
             Self::Http2 => watches.div_ceil(STREAMS_PER_CONNECTION),
@@ -169,12 +169,12 @@ impl ApiRequest {
     }
 
     /// A DELETE of an object.
-    pub fn delete(path: impl Into<String>) -> Self {
+    pub(crate) fn delete(path: impl Into<String>) -> Self {
         Self { method: Method::DELETE, ..Self::get(path) }
     }
 
     /// A merge patch of an object.
-    pub fn patch(path: impl Into<String>, patch: impl Into<Bytes>) -> Self {
+    pub(crate) fn patch(path: impl Into<String>, patch: impl Into<Bytes>) -> Self {
         let body = Some((media_types::MERGE_PATCH, patch.into()));
         Self { method: Method::PATCH, path: path.into(), accept: media_types::JSON, body }
     }
@@ -182,7 +182,7 @@ impl ApiRequest {
 
 impl LoadClient {
     /// Creates a client. Connections are opened on demand.
-    pub fn new(target: Target, options: ClientOptions, lifecycle: Lifecycle) -> Self {
+    pub(crate) fn new(target: Target, options: ClientOptions, lifecycle: Lifecycle) -> Self {
         let connections = options.connections.max(1);
         Self(Arc::new(Shared {
             target,
@@ -199,17 +199,17 @@ impl LoadClient {
     }
 
     /// Its connection options.
-    pub fn options(&self) -> ClientOptions {
+    pub(crate) fn options(&self) -> ClientOptions {
         self.0.options
     }
 
     /// Drops all connections immediately, like a process exit.
-    pub fn disconnect(&self) {
+    pub(crate) fn disconnect(&self) {
         self.0.disconnected.cancel();
     }
 
     /// Sends a request and waits for the response headers. A non-2xx status is an error.
-    pub async fn send(&self, request: &ApiRequest) -> Result<ApiResponse, RequestError> {
+    pub(crate) async fn send(&self, request: &ApiRequest) -> Result<ApiResponse, RequestError> {
         self.attempt(request).await.map_err(|failed| failed.error)
     }
 

@@ -8,7 +8,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use weir_core::{HashRange, ObjectKey};
 
 /// Prefix of the generator's namespaces and cluster-scoped objects.
-pub const PREFIX: &str = "weir-bench-";
+pub(crate) const PREFIX: &str = "weir-bench-";
 
 /// The label selector for everything that the generator creates, as a query parameter.
 pub(crate) const OWN_OBJECTS: &str = "labelSelector=app.kubernetes.io%2Fmanaged-by%3Dweir-bench";
@@ -17,14 +17,14 @@ pub(crate) const OWN_OBJECTS: &str = "labelSelector=app.kubernetes.io%2Fmanaged-
 pub(crate) const INITIAL_EVENTS: &str = "sendInitialEvents=true&resourceVersionMatch=NotOlderThan";
 
 /// Number of values of the `tier` label, so that selecting one matches 1 % of the objects.
-pub const TIERS: usize = 100;
+pub(crate) const TIERS: usize = 100;
 
 /// Annotation with a write's scheduled time, in nanoseconds since 1970.
-pub const DUE_ANNOTATION: &str = "bench.weir.dev/due";
+pub(crate) const DUE_ANNOTATION: &str = "bench.weir.dev/due";
 
 /// Annotation with a write's number. Two writes may share a scheduled time, and a no-op patch would create no
 /// revision.
-pub const NUMBER_ANNOTATION: &str = "bench.weir.dev/number";
+pub(crate) const NUMBER_ANNOTATION: &str = "bench.weir.dev/number";
 
 /// A resource that the generator supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,7 +100,7 @@ impl ResourceKind {
     }
 
     /// The `apiVersion` of its objects.
-    pub fn api_version(self) -> &'static str {
+    pub(crate) fn api_version(self) -> &'static str {
         match self {
             Self::Pods | Self::ConfigMaps | Self::Secrets | Self::Services | Self::Nodes => "v1",
             Self::Leases => "coordination.k8s.io/v1",
@@ -110,12 +110,12 @@ impl ResourceKind {
     }
 
     /// Whether the resource is namespaced.
-    pub fn is_namespaced(self) -> bool {
+    pub(crate) fn is_namespaced(self) -> bool {
         !matches!(self, Self::Nodes | Self::CsiDrivers | Self::RuntimeClasses)
     }
 
     /// The path of the collection, in one namespace or in all.
-    pub fn collection(self, namespace: &str) -> String {
+    pub(crate) fn collection(self, namespace: &str) -> String {
         let version = self.api_version();
         let root = if version.contains('/') { "apis" } else { "api" };
         match namespace {
@@ -125,12 +125,12 @@ impl ResourceKind {
     }
 
     /// The path of an object.
-    pub fn object(self, key: &ObjectKey) -> String {
+    pub(crate) fn object(self, key: &ObjectKey) -> String {
         format!("{}/{}", self.collection(key.namespace()), key.name())
     }
 
     /// Name prefix of the generator's objects.
-    pub fn name_prefix(self) -> &'static str {
+    pub(crate) fn name_prefix(self) -> &'static str {
         match self {
             Self::Pods => "pod-",
             Self::ConfigMaps => "configmap-",
@@ -144,7 +144,7 @@ impl ResourceKind {
     }
 
     /// Whether the generator made this object.
-    pub fn is_own(self, key: &ObjectKey) -> bool {
+    pub(crate) fn is_own(self, key: &ObjectKey) -> bool {
         key.as_str().starts_with(PREFIX) && key.name().starts_with(self.name_prefix())
     }
 }
@@ -214,7 +214,7 @@ pub(crate) fn with_query(path: &str, query: &str) -> String {
 }
 
 /// Percent-encodes a query value.
-pub fn quote(text: &str) -> String {
+pub(crate) fn quote(text: &str) -> String {
     utf8_percent_encode(text, &QUERY_ESCAPES).to_string()
 }
 

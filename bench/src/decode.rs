@@ -9,16 +9,16 @@ use serde::Deserialize;
 use weir_core::{ObjectKey, ResourceVersion};
 
 pub(crate) use self::events::Frame;
-pub use self::events::{Event, EventCache, EventKind, LineBuffer};
+pub(crate) use self::events::{Event, EventCache, EventKind};
 pub(crate) use self::protobuf::frame as protobuf_frame;
 
 /// A list, or a page of one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DecodedList {
     /// The list's resourceVersion.
-    pub rv: ResourceVersion,
+    pub(crate) rv: ResourceVersion,
     /// The continue token; empty on the last page.
-    pub next: String,
+    pub(crate) next: String,
     /// The items, in response order.
     pub items: Vec<DecodedItem>,
 }
@@ -29,22 +29,22 @@ pub struct DecodedItem {
     /// Its key.
     pub key: ObjectKey,
     /// Its revision.
-    pub rv: ResourceVersion,
+    pub(crate) rv: ResourceVersion,
 }
 
 /// The fields of an object that the generator needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DecodedObject {
+pub(crate) struct DecodedObject {
     /// Its key.
-    pub key: ObjectKey,
+    pub(crate) key: ObjectKey,
     /// Its revision.
-    pub rv: ResourceVersion,
+    pub(crate) rv: ResourceVersion,
     /// Its uid.
-    pub uid: String,
+    pub(crate) uid: String,
     /// The node that it is bound to; empty if none.
-    pub node: String,
+    pub(crate) node: String,
     /// Its label `tier`; empty if none.
-    pub tier: String,
+    pub(crate) tier: String,
 }
 
 /// A response that cannot be decoded.
@@ -94,12 +94,12 @@ impl DecodedItem {
 
 impl DecodedObject {
     /// Decodes one JSON object.
-    pub fn parse(body: &[u8]) -> Result<Self, DecodeError> {
+    pub(crate) fn parse(body: &[u8]) -> Result<Self, DecodeError> {
         json::convert_object(serde_json::from_slice(body)?)
     }
 
     /// Decodes a JSON list into its revision and objects.
-    pub fn parse_list(body: &[u8]) -> Result<(ResourceVersion, Vec<Self>), DecodeError> {
+    pub(crate) fn parse_list(body: &[u8]) -> Result<(ResourceVersion, Vec<Self>), DecodeError> {
         json::objects(body)
     }
 }

@@ -189,7 +189,7 @@ pub(crate) fn request_error(operation: &'static str, source: RequestError) -> Ru
 }
 
 /// The name of a namespace.
-pub fn namespace(number: usize) -> String {
+pub(crate) fn namespace(number: usize) -> String {
     format!("{PREFIX}{number:04}")
 }
 

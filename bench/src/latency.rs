@@ -11,7 +11,7 @@ const MAX_MICROS: u64 = 3_600_000_000;
 
 /// A latency histogram.
 #[derive(Clone, Debug)]
-pub struct Latency(Histogram<u64>);
+pub(crate) struct Latency(Histogram<u64>);
 
 /// Latency percentiles, in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
@@ -19,41 +19,41 @@ pub struct Percentiles {
     /// Number of samples.
     pub count: u64,
     /// Median.
-    pub p50: f64,
+    pub(crate) p50: f64,
     /// 90th percentile.
-    pub p90: f64,
+    pub(crate) p90: f64,
     /// 99th percentile.
-    pub p99: f64,
+    pub(crate) p99: f64,
     /// 99.9th percentile.
-    pub p999: f64,
+    pub(crate) p999: f64,
     /// Maximum.
     pub max: f64,
 }
 
 impl Latency {
     /// Creates an empty histogram.
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self(Histogram::new_with_bounds(1, MAX_MICROS, 3).expect("bounds and digits are valid"))
     }
 
     /// Records a sample.
-    pub fn record(&mut self, latency: Duration) {
+    pub(crate) fn record(&mut self, latency: Duration) {
         self.0.saturating_record(u64::try_from(latency.as_micros()).unwrap_or(MAX_MICROS).max(1));
     }
 
     /// Merges another histogram into this one.
-    pub fn add(&mut self, other: &Self) {
+    pub(crate) fn add(&mut self, other: &Self) {
         // Cannot fail: both histograms have the same bounds.
         let _ = self.0.add(&other.0);
     }
 
     /// The minimum; zero if empty.
-    pub fn fastest(&self) -> Duration {
+    pub(crate) fn fastest(&self) -> Duration {
         if self.0.is_empty() { Duration::ZERO } else { Duration::from_micros(self.0.min()) }
     }
 
     /// The percentiles for a report.
-    pub fn percentiles(&self) -> Percentiles {
+    pub(crate) fn percentiles(&self) -> Percentiles {
         let at = |quantile| self.0.value_at_quantile(quantile) as f64 / 1e3;
         let count = self.0.len();
         let max = self.0.max() as f64 / 1e3;
@@ -61,7 +61,7 @@ impl Latency {
     }
 
     /// `(percentile, milliseconds)` points for a plot.
-    pub fn curve(&self) -> Vec<(f64, f64)> {
+    pub(crate) fn curve(&self) -> Vec<(f64, f64)> {
         const PERCENTILES: [f64; 13] =
             [0.0, 10.0, 25.0, 50.0, 75.0, 90.0, 95.0, 98.0, 99.0, 99.5, 99.9, 99.99, 100.0];
         PERCENTILES.map(|at| (at, self.0.value_at_percentile(at) as f64 / 1e3)).to_vec()

@@ -45,7 +45,7 @@ pub mod fill;
 mod fleet;
 mod guard;
 pub mod kubelets;
-pub mod latency;
+mod latency;
 pub mod lists;
 pub mod measure;
 mod meter;
@@ -63,7 +63,7 @@ pub mod target;
 pub mod watchers;
 pub mod watches;
 mod workload;
-pub mod writer;
+mod writer;
 
 pub use fleet::{FleetSettings, FleetShape};
 pub use meter::attach_meters;

@@ -1,7 +1,7 @@
 //! Results of a run, rendered as a table, HTML or JSON.
 
 mod advice;
-pub mod compare;
+pub(crate) mod compare;
 mod conclusion;
 pub(crate) mod document;
 mod html;
@@ -24,13 +24,13 @@ use crate::servers::{Sample, Usage};
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
     /// Version of the weir binary that ran the benchmark.
-    pub version: &'static str,
+    pub(crate) version: &'static str,
     /// Start time, in seconds since 1970.
-    pub began: u64,
+    pub(crate) began: u64,
     /// Number of available CPUs.
-    pub processors: usize,
+    pub(crate) processors: usize,
     /// The command line.
-    pub command: Vec<String>,
+    pub(crate) command: Vec<String>,
     /// The measurements.
     pub rows: Vec<Row>,
     /// A/B comparisons, if two endpoints were measured.
@@ -56,15 +56,15 @@ pub struct Row {
     /// Number of units completed.
     pub count: u64,
     /// Duration in seconds.
-    pub seconds: f64,
+    pub(crate) seconds: f64,
     /// Latencies in milliseconds.
     pub latency: Percentiles,
     /// `(percentile, milliseconds)` points.
-    pub curve: Vec<(f64, f64)>,
+    pub(crate) curve: Vec<(f64, f64)>,
     /// Response bytes after decompression.
     pub bytes: u64,
     /// Response bytes on the wire.
-    pub wire_bytes: u64,
+    pub(crate) wire_bytes: u64,
     /// Number of responses or events verified.
     pub checked: u64,
     /// Resource usage of the server processes.
@@ -75,13 +75,13 @@ pub struct Row {
     /// endpoint was measured.
     pub background_cpu_seconds: f64,
     /// CPU seconds used by the generator.
-    pub own_cpu_seconds: f64,
+    pub(crate) own_cpu_seconds: f64,
     /// Failed requests, grouped by error.
     pub failures: Vec<Failure>,
     /// Latencies per second.
-    pub timeline: Vec<TimelinePoint>,
+    pub(crate) timeline: Vec<TimelinePoint>,
     /// Server resource usage per second, including the setup phase.
-    pub samples: Vec<Sample>,
+    pub(crate) samples: Vec<Sample>,
     /// Scenario-specific metrics.
     pub figures: Vec<Figure>,
 }
@@ -92,20 +92,20 @@ pub struct Failure {
     /// The error message.
     pub what: String,
     /// Number of occurrences.
-    pub count: u64,
+    pub(crate) count: u64,
 }
 
 /// Latencies of one second.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
-pub struct TimelinePoint {
+pub(crate) struct TimelinePoint {
     /// Seconds since the start.
-    pub second: u64,
+    pub(crate) second: u64,
     /// Number of samples.
-    pub count: u64,
+    pub(crate) count: u64,
     /// Median, in milliseconds.
-    pub p50: f64,
+    pub(crate) p50: f64,
     /// 99th percentile, in milliseconds.
-    pub p99: f64,
+    pub(crate) p99: f64,
 }
 
 /// A scenario-specific metric.
@@ -203,13 +203,13 @@ impl Report {
 
 impl Row {
     /// An empty row.
-    pub fn empty(endpoint: &str, achieved: AchievedFraction) -> Self {
+    pub(crate) fn empty(endpoint: &str, achieved: AchievedFraction) -> Self {
         let void = achieved.is_void();
         Self { endpoint: endpoint.to_owned(), unit: "requests", held: achieved, void, ..Self::default() }
     }
 
     /// Sets the achieved fraction of the schedule, and `void` accordingly.
-    pub fn set_achieved(&mut self, achieved: AchievedFraction) {
+    pub(crate) fn set_achieved(&mut self, achieved: AchievedFraction) {
         self.held = achieved;
         self.void = achieved.is_void() || self.generator_stall().is_some();
     }
@@ -235,7 +235,7 @@ impl Row {
     }
 
     /// CPU seconds of all server processes, less the background cost.
-    pub fn cpu_seconds(&self) -> f64 {
+    pub(crate) fn cpu_seconds(&self) -> f64 {
         let used: f64 = self.servers.iter().map(|usage| usage.cpu_seconds).sum();
         (used - self.background_cpu_seconds).max(0.0)
     }
@@ -246,7 +246,7 @@ impl Row {
     }
 
     /// Server CPU milliseconds per unit; `None` without monitored processes or completed units.
-    pub fn cpu_each(&self) -> Option<f64> {
+    pub(crate) fn cpu_each(&self) -> Option<f64> {
         let is_known = !self.servers.is_empty() && self.count > 0;
         is_known.then(|| self.cpu_seconds() * 1e3 / self.count as f64)
     }

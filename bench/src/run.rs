@@ -16,7 +16,7 @@ use weir_daemon::Lifecycle;
 
 pub(crate) use self::read_error::ReadError;
 pub(crate) use self::sources::Sources;
-pub use self::tally::{Outcome, Tally};
+pub(crate) use self::tally::{Outcome, Tally};
 use crate::check::{ExpectedState, Violation};
 use crate::client::{ApiRequest, ClientOptions, LoadClient, RequestError};
 use crate::collection::{OWN_OBJECTS, ResourceKind, Scope, with_query};
@@ -152,13 +152,13 @@ impl Endpoint {
     }
 
     /// Creates a client for the write target, with its own connections.
-    pub fn writing_client(&self) -> LoadClient {
+    pub(crate) fn writing_client(&self) -> LoadClient {
         let target = self.writes.as_ref().map_or(&self.target, |writes| &writes.target);
         LoadClient::new(target.clone(), self.client_options, self.lifecycle.clone())
     }
 
     /// Current resource usage of the endpoint's processes, followed by those of [`WriteTarget`].
-    pub fn usage_snapshot(&self) -> Result<UsageSnapshot, ProcessError> {
+    pub(crate) fn usage_snapshot(&self) -> Result<UsageSnapshot, ProcessError> {
         let writes = self.writes.iter().flat_map(|writes| &writes.pids);
         let pids: Vec<_> = self.pids.iter().chain(writes).copied().collect();
         UsageSnapshot::of(&pids)
@@ -178,7 +178,7 @@ impl Endpoint {
     }
 
     /// Creates a client with at least `connections` connections.
-    pub fn client_with(&self, connections: usize) -> LoadClient {
+    pub(crate) fn client_with(&self, connections: usize) -> LoadClient {
         let options = ClientOptions {
             connections: self.client_options.connections.max(connections),
             ..self.client_options
@@ -187,7 +187,7 @@ impl Endpoint {
     }
 
     /// One target per token, or the endpoint's own target if there are no tokens.
-    pub fn targets(&self, tokens: &[String]) -> Result<Vec<Target>, RunError> {
+    pub(crate) fn targets(&self, tokens: &[String]) -> Result<Vec<Target>, RunError> {
         if tokens.is_empty() {
             return Ok(vec![self.target.clone()]);
         }
@@ -197,7 +197,7 @@ impl Endpoint {
 
     /// Creates `count` clients that share no connections, each with capacity for `watches` watches. They
     /// connect up front, so that their handshakes are not measured.
-    pub async fn separate_clients(
+    pub(crate) async fn separate_clients(
         &self,
         count: usize,
         watches: usize,
@@ -242,7 +242,7 @@ impl Endpoint {
     }
 
     /// Like [`Self::expected_state`], but accepts an empty collection.
-    pub async fn expected_state_or_empty(
+    pub(crate) async fn expected_state_or_empty(
         &self,
         client: &LoadClient,
         kind: ResourceKind,
@@ -305,18 +305,18 @@ impl Endpoint {
     }
 
     /// The error for an incorrect response to a request for `path`.
-    pub fn violation_error(&self, path: &str, violation: Violation) -> RunError {
+    pub(crate) fn violation_error(&self, path: &str, violation: Violation) -> RunError {
         RunError::Wrong { endpoint: self.name.clone(), what: path.to_owned(), wrong: Box::new(violation) }
     }
 
     /// The error for an undecodable response to a request for `path`.
-    pub fn decode_error(&self, path: &str, source: DecodeError) -> RunError {
+    pub(crate) fn decode_error(&self, path: &str, source: DecodeError) -> RunError {
         RunError::Unreadable { endpoint: self.name.clone(), what: path.to_owned(), source }
     }
 
     /// Spawns each request at its scheduled time and passes its outcome to `record`. Stops at the first
     /// error.
-    pub async fn run_schedule<T, F>(
+    pub(crate) async fn run_schedule<T, F>(
         &self,
         schedule: Schedule,
         request: impl FnMut(u64, Instant) -> F,

@@ -28,7 +28,7 @@ pub struct InvalidRate;
 
 /// A plan with a start time.
 #[derive(Clone, Copy, Debug)]
-pub struct Schedule {
+pub(crate) struct Schedule {
     started_at: Instant,
     rate: Rate,
     burst: u64,
@@ -107,12 +107,12 @@ impl Plan {
 
     /// One of `of` equal parts of the plan.
     #[must_use]
-    pub fn part(self, of: u32) -> Self {
+    pub(crate) fn part(self, of: u32) -> Self {
         Self { duration: self.duration / of, most: self.most.map(|max| max.div_ceil(of.into())), ..self }
     }
 
     /// Schedules the plan to start at `started_at`.
-    pub fn begin(self, started_at: Instant) -> Schedule {
+    pub(crate) fn begin(self, started_at: Instant) -> Schedule {
         let Self { rate, duration, most: max_requests, burst } = self;
         let fits = (rate.0 * duration.as_secs_f64()).round().max(1.0) as u64;
         Schedule {
@@ -126,38 +126,38 @@ impl Plan {
 
 impl Schedule {
     /// Number of requests.
-    pub fn len(&self) -> u64 {
+    pub(crate) fn len(&self) -> u64 {
         self.len
     }
 
     /// Whether there are no requests.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len == 0
     }
 
     /// The start time.
-    pub fn started_at(&self) -> Instant {
+    pub(crate) fn started_at(&self) -> Instant {
         self.started_at
     }
 
     /// The end of the time allotted to all requests.
-    pub fn end(&self) -> Instant {
+    pub(crate) fn end(&self) -> Instant {
         self.started_at + self.time_for(self.len)
     }
 
     /// The scheduled time of a request.
-    pub fn due(&self, number: u64) -> Instant {
+    pub(crate) fn due(&self, number: u64) -> Instant {
         let first_of_burst = number - number % self.burst;
         self.started_at + Duration::from_secs_f64(first_of_burst as f64 / self.rate.0)
     }
 
     /// Time allotted to the first `count` requests: until the next burst is due.
-    pub fn time_for(&self, count: u64) -> Duration {
+    pub(crate) fn time_for(&self, count: u64) -> Duration {
         self.due(count.next_multiple_of(self.burst)).duration_since(self.started_at)
     }
 
     /// The achieved fraction, given the responses' arrival times since the start and the minimum latency.
-    pub fn achieved(&self, mut arrivals: Vec<Duration>, fastest: Duration) -> AchievedFraction {
+    pub(crate) fn achieved(&self, mut arrivals: Vec<Duration>, fastest: Duration) -> AchievedFraction {
         arrivals.sort_unstable();
         let count = arrivals.len() as u64;
         let last =
@@ -175,7 +175,7 @@ impl Schedule {
 
 impl AchievedFraction {
     /// Whether too little of the schedule was achieved for the results to be valid.
-    pub fn is_void(self) -> bool {
+    pub(crate) fn is_void(self) -> bool {
         self.0 < MIN_ACHIEVED
     }
 }

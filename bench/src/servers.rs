@@ -20,38 +20,38 @@ pub struct ServerPid(pub u32);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ProcessUsage {
     /// User and system CPU time, over all threads.
-    pub cpu: Duration,
+    pub(crate) cpu: Duration,
     /// Bytes resident now.
-    pub rss: u64,
+    pub(crate) rss: u64,
 }
 
 /// Resource usage of a process between two readings.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Usage {
     /// The process.
-    pub pid: ServerPid,
+    pub(crate) pid: ServerPid,
     /// Its name.
-    pub name: String,
+    pub(crate) name: String,
     /// CPU seconds.
-    pub cpu_seconds: f64,
+    pub(crate) cpu_seconds: f64,
     /// Bytes resident at the end.
     pub rss_bytes: u64,
 }
 
 /// Resource usage of all server processes over about one second.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
-pub struct Sample {
+pub(crate) struct Sample {
     /// End of the interval, in seconds since the first reading.
-    pub second: f64,
+    pub(crate) second: f64,
     /// CPU utilization, in cores.
-    pub cores: f64,
+    pub(crate) cores: f64,
     /// Bytes resident then.
-    pub rss_bytes: u64,
+    pub(crate) rss_bytes: u64,
 }
 
 /// Snapshot of the resource usage of several processes.
 #[derive(Clone, Debug)]
-pub struct UsageSnapshot {
+pub(crate) struct UsageSnapshot {
     servers: Vec<(ServerPid, ProcessUsage)>,
     own: Duration,
 }
@@ -61,10 +61,10 @@ pub struct UsageSnapshot {
 #[error("cannot read the resource usage of process {pid}")]
 pub struct ProcessError {
     /// The process.
-    pub pid: u32,
+    pub(crate) pid: u32,
     /// The I/O error; `None` if the data had an unexpected format.
     #[source]
-    pub source: Option<std::io::Error>,
+    pub(crate) source: Option<std::io::Error>,
 }
 
 impl ServerPid {
@@ -88,13 +88,13 @@ impl ServerPid {
 
 impl UsageSnapshot {
     /// Takes a snapshot.
-    pub fn of(pids: &[ServerPid]) -> Result<Self, ProcessError> {
+    pub(crate) fn of(pids: &[ServerPid]) -> Result<Self, ProcessError> {
         let servers = pids.iter().map(|pid| Ok((*pid, pid.usage()?)));
         Ok(Self { servers: servers.collect::<Result<_, _>>()?, own: own_cpu_time() })
     }
 
     /// Each process's usage since an earlier reading of the same processes.
-    pub fn since(&self, before: &Self) -> Vec<Usage> {
+    pub(crate) fn since(&self, before: &Self) -> Vec<Usage> {
         let pairs = self.servers.iter().zip(&before.servers);
         let usage = pairs.map(|((pid, now), (_, then))| Usage {
             pid: *pid,
@@ -106,13 +106,16 @@ impl UsageSnapshot {
     }
 
     /// CPU seconds that the generator used since an earlier reading.
-    pub fn own_since(&self, before: &Self) -> f64 {
+    pub(crate) fn own_since(&self, before: &Self) -> f64 {
         self.own.saturating_sub(before.own).as_secs_f64()
     }
 }
 
 /// Appends a sample every second, until the future is dropped or a process exits.
-pub async fn sample(pids: &[ServerPid], samples: &mut Vec<Sample>) -> Result<Infallible, ProcessError> {
+pub(crate) async fn sample(
+    pids: &[ServerPid],
+    samples: &mut Vec<Sample>,
+) -> Result<Infallible, ProcessError> {
     let started = Instant::now();
     let mut before = UsageSnapshot::of(pids)?;
     loop {

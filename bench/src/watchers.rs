@@ -98,7 +98,12 @@ impl WatcherGroup {
     }
 
     /// Runs the writes, waits for their delivery, then stops and verifies all watches.
-    pub async fn deliveries(mut self, name: &str, mut mix: WriteMix, plan: Plan) -> Result<Row, RunError> {
+    pub(crate) async fn deliveries(
+        mut self,
+        name: &str,
+        mut mix: WriteMix,
+        plan: Plan,
+    ) -> Result<Row, RunError> {
         let Self { endpoint, supervisor, watchers, .. } = &self;
         let window = Window::open(endpoint).await?;
         supervisor.stats.lock().begin();

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use weir_core::{ObjectKey, ResourceVersion};
 
-pub use self::patch::Patch;
+pub(crate) use self::patch::Patch;
 pub(crate) use self::patch::micro_time;
 use crate::check::{ExpectedState, Violation};
 use crate::client::{ApiRequest, LoadClient, RequestError};
@@ -24,7 +24,7 @@ use crate::resources::Resource;
 
 /// A monotonic instant paired with the wall clock, for converting between them.
 #[derive(Clone, Copy, Debug)]
-pub struct Clock {
+pub(crate) struct Clock {
     instant: Instant,
     nanos: u64,
 }
@@ -60,7 +60,7 @@ struct WriteGuard<'a> {
 
 impl Clock {
     /// Reads both clocks.
-    pub fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let nanos = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
         Self { instant: Instant::now(), nanos: u64::try_from(nanos).unwrap_or(u64::MAX) }
     }
@@ -71,25 +71,25 @@ impl Clock {
     }
 
     /// Converts an instant to nanoseconds since 1970.
-    pub fn nanos(&self, at: Instant) -> u64 {
+    pub(crate) fn nanos(&self, at: Instant) -> u64 {
         let since = at.saturating_duration_since(self.instant).as_nanos();
         self.nanos.saturating_add(u64::try_from(since).unwrap_or(u64::MAX))
     }
 
     /// Time elapsed since `nanos`.
-    pub fn since(&self, nanos: u64) -> Duration {
+    pub(crate) fn since(&self, nanos: u64) -> Duration {
         Duration::from_nanos(self.nanos(Instant::now()).saturating_sub(nanos))
     }
 
     /// Whether `nanos` is at or after this clock's start.
-    pub fn is_later(&self, nanos: u64) -> bool {
+    pub(crate) fn is_later(&self, nanos: u64) -> bool {
         nanos >= self.nanos
     }
 }
 
 impl Writer {
     /// Creates a writer for the objects in `expected`.
-    pub fn new(client: LoadClient, expected: ExpectedState) -> Self {
+    pub(crate) fn new(client: LoadClient, expected: ExpectedState) -> Self {
         Self::in_resource(client, expected, None)
     }
 
@@ -112,14 +112,14 @@ impl Writer {
     }
 
     /// Patches the object that `number` selects, round-robin.
-    pub async fn write(&self, number: u64, due: Instant) -> Result<ResourceVersion, RequestError> {
+    pub(crate) async fn write(&self, number: u64, due: Instant) -> Result<ResourceVersion, RequestError> {
         let shared = &*self.0;
         let key = &shared.keys[usize::try_from(number).unwrap_or_default() % shared.keys.len()];
         self.patch_object(key, Patch::Annotations, number, due).await
     }
 
     /// Patches one object.
-    pub async fn patch_object(
+    pub(crate) async fn patch_object(
         &self,
         key: &ObjectKey,
         patch: Patch,
@@ -169,21 +169,21 @@ impl Writer {
     }
 
     /// Waits until every write started so far has finished.
-    pub async fn settled(&self) {
+    pub(crate) async fn settled(&self) {
         let next = self.started();
         // Cannot fail: `self` owns the sender.
         let _ = self.0.lowest.subscribe().wait_for(|lowest| *lowest >= next).await;
     }
 
     /// Reads the expected state.
-    pub fn with_expected<T>(&self, read: impl FnOnce(&ExpectedState) -> T) -> T {
+    pub(crate) fn with_expected<T>(&self, read: impl FnOnce(&ExpectedState) -> T) -> T {
         read(&self.0.expected.lock())
     }
 
     /// Runs `check` against the expected state. Before reporting a missing or out-of-scope object, fetches it
     /// to see whether another client deleted or relabeled it, as the pod garbage collector does with pods on
     /// nonexistent nodes. Such objects are excluded and the check is repeated.
-    pub async fn verify(
+    pub(crate) async fn verify(
         &self,
         check: impl Fn(&ExpectedState) -> Result<(), Violation>,
     ) -> Result<(), Violation> {
@@ -244,5 +244,3 @@ impl Drop for WriteGuard<'_> {
         });
     }
 }
-
-pub use super::collection::{DUE_ANNOTATION, NUMBER_ANNOTATION};

@@ -11,21 +11,12 @@ use weir_core::policy::MirrorPolicy;
 use weir_daemon::clients::{ClientPort, ClientTls};
 use weir_daemon::memory_pressure::MemoryPressure;
 use weir_peer::{Caller, PeerTls};
-use weir_proxy::audit::file::LogFile;
-use weir_proxy::audit::webhook::Webhook;
-use weir_proxy::audit::{Audit, Sink};
-use weir_proxy::auth::audit_policy::AuditPolicy;
-use weir_proxy::auth::{Authorizer, AuthorizerOptions, PodReader, RbacReader, RecheckLimits, Rechecks};
-use weir_proxy::drain::Drain;
-use weir_proxy::handler::Proxy;
-use weir_proxy::metrics::{MirrorMetrics, ReplicaMetrics};
-use weir_proxy::mirror::local_replicas::LocalReplicaOptions;
-use weir_proxy::mirror::registry::{Backing, Mirrors};
-use weir_proxy::observe::{AccessLog, Observer};
-use weir_proxy::passthrough::Passthrough;
-use weir_proxy::server::{Server, ServerOptions};
-use weir_proxy::{MirrorOptions, ProxyOptions, ProxyParts};
-use weir_shard_node::feed::freshness::tick::TickNamespace;
+use weir_proxy::{
+    AccessLog, Audit, AuditPolicy, Authorizer, AuthorizerOptions, Backing, Drain, LocalReplicaOptions,
+    LogFile, MirrorMetrics, MirrorOptions, Mirrors, Observer, Passthrough, PodReader, Proxy, ProxyOptions,
+    ProxyParts, RbacReader, RecheckLimits, Rechecks, ReplicaMetrics, Server, ServerOptions, Sink, Webhook,
+};
+use weir_shard_node::TickNamespace;
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
 
 pub(crate) use self::routing::start_routing;

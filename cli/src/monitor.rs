@@ -21,8 +21,7 @@ use serde::Serialize;
 use tokio::time::MissedTickBehavior;
 use weir_daemon::admin::AdminRoute;
 use weir_daemon::{Lifecycle, Readiness, Retried};
-use weir_proxy::auth::Authorizer;
-use weir_proxy::observe::{Observer, RequestSink};
+use weir_proxy::{Authorizer, Observer, RequestSink};
 use weir_upstream::{Purpose, Upstream};
 
 use self::addresses::ClientAddresses;

@@ -17,11 +17,8 @@ use std::fmt;
 use tracing::warn;
 use weir_core::GroupResource;
 use weir_core::policy::NamedResource;
-use weir_proxy::auth::audit_policy::AuditPolicy;
-use weir_proxy::mirror::registry::StartError;
-use weir_shard_node::feed::discovery::DescribeError;
-use weir_shard_node::feed_registry::configured::StartupRetries;
-use weir_shard_node::feed_registry::starting::{self, DiscoveryError};
+use weir_proxy::{AuditPolicy, StartError};
+use weir_shard_node::{DescribeError, DiscoveryError, StartupRetries, preferred_version};
 use weir_upstream::Upstream;
 
 pub(crate) use self::built_in::{built_in_resources, mirrored_on_demand};
@@ -157,7 +154,7 @@ impl<'a> Resolver<'a> {
     }
 
     async fn is_served(&mut self, upstream: &Upstream, resource: &GroupResource, outage: Outage) -> bool {
-        let attempt = || Box::pin(starting::preferred(upstream, resource));
+        let attempt = || Box::pin(preferred_version(upstream, resource));
         match outage {
             Outage::Wait => self.retries.run(resource, attempt).await.is_ok(),
             Outage::GiveUp => self.failure.is_none() && attempt().await.is_ok(),

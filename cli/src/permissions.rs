@@ -7,7 +7,7 @@ use std::fmt::{self, Display, Formatter};
 
 use serde::{Deserialize, Serialize};
 use weir_core::GroupResource;
-use weir_shard_node::feed::freshness::tick;
+use weir_shard_node::TICK_NAME;
 
 use crate::names;
 
@@ -117,7 +117,7 @@ impl Scope {
 
     /// The rules that would let weir write the tick object of every mirrored resource.
     pub(crate) fn tick_rules(&self) -> Vec<PolicyRule> {
-        self.rules_by_group(&["patch"]).into_iter().map(|rule| rule.named(&[tick::NAME])).collect()
+        self.rules_by_group(&["patch"]).into_iter().map(|rule| rule.named(&[TICK_NAME])).collect()
     }
 
     /// Whether weir may discover any resource.

@@ -16,7 +16,7 @@ use weir_daemon::admin::{Admin, AdminPort};
 use weir_daemon::readiness::Readiness;
 use weir_daemon::reload::ReloadMetrics;
 use weir_daemon::{Lifecycle, Signals, StopCause};
-use weir_proxy::drain::Drain;
+use weir_proxy::Drain;
 
 use crate::args::common::CommonArguments;
 use crate::certificates::Certificates;

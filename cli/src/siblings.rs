@@ -17,8 +17,8 @@ use weir_core::mirror::Representation;
 use weir_core::{GroupResource, GroupVersionResource, MirrorId};
 use weir_daemon::readiness::Readiness;
 use weir_peer::members::{NodeAddress, Resolve, SystemResolver};
-use weir_proxy::mirror::registry::Mirrors;
-use weir_shard_node::mirror_status::MirrorPhase;
+use weir_proxy::Mirrors;
+use weir_shard_node::MirrorPhase;
 
 use crate::admin_client;
 use crate::report::status::Mirror;
@@ -99,7 +99,7 @@ fn mirror_id(mirror: &Mirror) -> Option<MirrorId> {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-    use weir_shard_node::mirror_status::MirrorStatus;
+    use weir_shard_node::MirrorStatus;
 
     use super::*;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use weir_daemon::Lifecycle;
-use weir_shard_node::feed::request::get_json;
+use weir_shard_node::get_json;
 use weir_upstream::{Instance, Role, Upstream};
 
 /// Major and minor version. Older apiservers cannot serve consistent reads from their watch cache.

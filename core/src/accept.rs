@@ -190,7 +190,7 @@ impl NegotiationRequest<'_> {
 impl NegotiatedFormat {
     /// Returns the format of watch events, or 406 for YAML. Call it after validating the options and setting
     /// up the watch, to keep kube-apiserver's order of errors.
-    pub fn for_watch(self) -> Result<Self, Status> {
+    pub(crate) fn for_watch(self) -> Result<Self, Status> {
         let encoding = match self.encoding {
             Encoding::Json | Encoding::PrettyJson => Encoding::Json,
             Encoding::Protobuf => Encoding::Protobuf,
@@ -214,7 +214,7 @@ impl Encoding {
     }
 
     /// The `Content-Type` of a watch response.
-    pub fn watch_content_type(self) -> &'static str {
+    pub(crate) fn watch_content_type(self) -> &'static str {
         match self {
             Self::Json | Self::PrettyJson | Self::Yaml => self.content_type(),
             Self::Protobuf => "application/vnd.kubernetes.protobuf;stream=watch",
@@ -224,7 +224,7 @@ impl Encoding {
 
 impl MetaVersion {
     /// The `apiVersion` of a converted object.
-    pub fn api_version(self) -> &'static str {
+    pub(crate) fn api_version(self) -> &'static str {
         match self {
             Self::V1 => "meta.k8s.io/v1",
             Self::V1Beta1 => "meta.k8s.io/v1beta1",

@@ -83,7 +83,7 @@ impl ContinueToken {
     }
 
     /// A token with the same start key that lists the latest state.
-    pub fn at_latest(&self) -> Self {
+    pub(crate) fn at_latest(&self) -> Self {
         Self { rv: TokenVersion::Latest, start: self.start.clone() }
     }
 

@@ -107,7 +107,7 @@ impl Interest {
     }
 
     /// An estimate of the interest's memory. Parsed selectors take several times the size of their text.
-    pub fn estimated_bytes(&self) -> usize {
+    pub(crate) fn estimated_bytes(&self) -> usize {
         let Self { scope, labels, fields, shard, .. } = self;
         size_of_val(self) + 8 * format!("{scope:?}{labels}{fields:?}{shard:?}").len()
     }
@@ -115,7 +115,7 @@ impl Interest {
 
 impl Scope {
     /// Whether the object is in the scope.
-    pub fn contains(&self, object: &Object) -> bool {
+    pub(crate) fn contains(&self, object: &Object) -> bool {
         self.contains_key(object.key())
     }
 
@@ -131,7 +131,7 @@ impl Scope {
     }
 
     /// The prefix of all keys in the scope: `namespace/` plus the name, if any. Empty without a namespace.
-    pub fn prefix(&self) -> String {
+    pub(crate) fn prefix(&self) -> String {
         let name = self.name.as_deref().unwrap_or_default();
         self.namespace.as_deref().map_or_else(String::new, |namespace| [namespace, "/", name].concat())
     }
@@ -148,7 +148,7 @@ impl Scope {
 
 impl FieldTerm {
     /// Whether the object matches the term.
-    pub fn matches(&self, object: &Object) -> bool {
+    pub(crate) fn matches(&self, object: &Object) -> bool {
         let value = match self.target {
             FieldTarget::Name => object.key().name(),
             FieldTarget::Namespace => object.key().namespace(),

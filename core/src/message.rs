@@ -289,7 +289,7 @@ impl FeedMessage {
     }
 
     /// The upstream connection that a statement came from. `None` for other messages.
-    pub fn source(&self) -> Option<SourceId> {
+    pub(crate) fn source(&self) -> Option<SourceId> {
         match self {
             Self::Statement(statement) => Some(statement.source()),
             Self::List(_) | Self::Restored(_) | Self::Written(_) => None,

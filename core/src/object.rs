@@ -352,8 +352,6 @@ impl Shift {
     }
 }
 
-pub use crate::scan;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -4,7 +4,8 @@
 mod fields;
 mod message;
 
-pub use fields::{Field, Fields, Value, varint};
+pub(crate) use fields::varint;
+pub use fields::{Field, Fields, Value};
 pub use message::{Message, push_open, push_varint, varint_len};
 
 /// The prefix of every top-level Kubernetes protobuf message. A `runtime.Unknown` follows it.

@@ -67,7 +67,7 @@ impl Query {
     }
 
     /// The raw text of the pairs that kube-apiserver silently drops.
-    pub fn dropped(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn dropped(&self) -> impl Iterator<Item = &str> {
         self.dropped.iter().map(String::as_str)
     }
 
@@ -77,7 +77,7 @@ impl Query {
     }
 
     /// Whether all names and values are valid UTF-8, and so equal what kube-apiserver sees.
-    pub fn is_utf8(&self) -> bool {
+    pub(crate) fn is_utf8(&self) -> bool {
         !self.has_invalid_utf8
     }
 

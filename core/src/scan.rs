@@ -18,23 +18,24 @@ use std::fmt;
 use std::ops::Range;
 
 pub(crate) use cursor::Cursor;
-pub use field_paths::{FieldPathError, FieldPaths};
+pub(crate) use field_paths::FieldPathError;
+pub(crate) use field_paths::FieldPaths;
 pub(crate) use special::find_special;
 
 /// A byte range in the scanned input.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Span {
     /// The inclusive start offset.
-    pub start: u32,
+    pub(crate) start: u32,
     /// The exclusive end offset.
-    pub end: u32,
+    pub(crate) end: u32,
 }
 
 /// A scalar value and its location in the input.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Text<'a> {
     /// The raw bytes: a string without its quotes and still escaped, or a number or boolean as written.
-    pub span: Span,
+    pub(crate) span: Span,
     /// The decoded value. Owned only if it differs from the raw bytes.
     pub value: Cow<'a, str>,
 }
@@ -43,15 +44,15 @@ pub struct Text<'a> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScannedObject<'a> {
     /// `kind`.
-    pub kind: Text<'a>,
+    pub(crate) kind: Text<'a>,
     /// `apiVersion`.
-    pub api_version: Text<'a>,
+    pub(crate) api_version: Text<'a>,
     /// The span of a leading `"kind":"…","apiVersion":"…",`, from the first quote through the comma. Empty
     /// unless the object starts with these keys in this order, which built-in list items and custom resources
     /// do not.
-    pub type_meta: Span,
+    pub(crate) type_meta: Span,
     /// The value of `metadata`, braces included.
-    pub metadata: Span,
+    pub(crate) metadata: Span,
     /// `metadata.name`.
     pub name: Text<'a>,
     /// `metadata.namespace`.
@@ -61,10 +62,10 @@ pub struct ScannedObject<'a> {
     /// `metadata.resourceVersion`. The span excludes the quotes.
     pub resource_version: Text<'a>,
     /// `metadata.labels`, deduplicated and sorted bytewise by key.
-    pub labels: Vec<(Text<'a>, Text<'a>)>,
+    pub(crate) labels: Vec<(Text<'a>, Text<'a>)>,
     /// The requested fields, in the order of their paths. `None` if a field is missing, `null` or not a
     /// scalar.
-    pub fields: Vec<Option<Text<'a>>>,
+    pub(crate) fields: Vec<Option<Text<'a>>>,
 }
 
 /// A malformed object. The type is kept small because every scan step returns it.
@@ -127,13 +128,13 @@ pub enum Part {
 }
 
 /// Scans and validates one JSON object. Only whitespace may surround it.
-pub fn scan<'a>(bytes: &'a [u8], fields: &FieldPaths) -> Result<ScannedObject<'a>, ScanError> {
+pub(crate) fn scan<'a>(bytes: &'a [u8], fields: &FieldPaths) -> Result<ScannedObject<'a>, ScanError> {
     walk::JsonScanner::new(Cursor::new(bytes)?, fields).run()
 }
 
 /// Extracts only the name, namespace, UID and resourceVersion, then stops. The bytes must already have passed
 /// [`scan`] and must not repeat those keys, which kube-apiserver never does.
-pub fn identify(bytes: &[u8]) -> Result<ScannedObject<'_>, ScanError> {
+pub(crate) fn identify(bytes: &[u8]) -> Result<ScannedObject<'_>, ScanError> {
     walk::JsonScanner::new(Cursor::new(bytes)?, &FieldPaths::default()).identify()
 }
 
@@ -144,17 +145,17 @@ impl Span {
     }
 
     /// The span as a range, for slicing.
-    pub fn range(self) -> Range<usize> {
+    pub(crate) fn range(self) -> Range<usize> {
         self.start as usize..self.end as usize
     }
 
     /// The length in bytes.
-    pub fn len(self) -> usize {
+    pub(crate) fn len(self) -> usize {
         self.range().len()
     }
 
     /// Whether the span is empty, as it is for a missing value.
-    pub fn is_empty(self) -> bool {
+    pub(crate) fn is_empty(self) -> bool {
         self.start == self.end
     }
 
@@ -166,12 +167,12 @@ impl Span {
 
 impl Text<'_> {
     /// Whether the value is empty or missing.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.value.is_empty()
     }
 
     /// Whether the value equals the span's bytes, with no decoding.
-    pub fn is_verbatim(&self) -> bool {
+    pub(crate) fn is_verbatim(&self) -> bool {
         matches!(self.value, Cow::Borrowed(_))
     }
 }
@@ -200,7 +201,7 @@ impl ScannedObject<'_> {
     }
 
     /// The value of a label.
-    pub fn label(&self, key: &str) -> Option<&str> {
+    pub(crate) fn label(&self, key: &str) -> Option<&str> {
         let at = self.labels.binary_search_by(|(found, _)| found.value.as_ref().cmp(key)).ok()?;
         self.labels.get(at).map(|(_, value)| value.value.as_ref())
     }

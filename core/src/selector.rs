@@ -8,9 +8,8 @@ mod field_table;
 mod label;
 
 pub use field::{FieldOperator, FieldRequirement, FieldSelector, FieldSelectorError};
-pub use field_table::{
-    CustomFields, FieldLabelError, FieldTable, FieldTarget, FieldTerm, FieldValue, SelectableField,
-};
+pub(crate) use field_table::FieldValue;
+pub use field_table::{CustomFields, FieldLabelError, FieldTable, FieldTarget, FieldTerm, SelectableField};
 pub use label::{
     LabelOperator, LabelRequirement, LabelSelector, LabelSelectorError, RequirementError, RequirementFault,
 };

@@ -170,7 +170,7 @@ impl fmt::Display for ShardSelector {
 
 impl ShardField {
     /// The field path as written in a selector.
-    pub fn path(self) -> &'static str {
+    pub(crate) fn path(self) -> &'static str {
         match self {
             Self::Uid => "object.metadata.uid",
             Self::Namespace => "object.metadata.namespace",

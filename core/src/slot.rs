@@ -128,7 +128,7 @@ impl fmt::Debug for SlotSet {
 
 impl HashRange {
     /// The slots that overlap the range.
-    pub fn slots(self) -> SlotSet {
+    pub(crate) fn slots(self) -> SlotSet {
         SlotSet::run(Slot::of(self.start()), Slot::of((self.end() - 1) as u64))
     }
 }

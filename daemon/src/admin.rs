@@ -72,7 +72,7 @@ impl AdminState {
 
 impl AdminPort {
     /// Binds a loopback address. Port 0 picks a free port. Must be called within a tokio runtime.
-    pub fn bind(address: SocketAddr) -> Result<Self, AdminError> {
+    pub(crate) fn bind(address: SocketAddr) -> Result<Self, AdminError> {
         if is_loopback(address) {
             Self::bind_anywhere(address)
         } else {
@@ -87,7 +87,7 @@ impl AdminPort {
     }
 
     /// The bound address, including the assigned port.
-    pub fn local_address(&self) -> SocketAddr {
+    pub(crate) fn local_address(&self) -> SocketAddr {
         self.0.local_address()
     }
 }

@@ -136,7 +136,7 @@ impl ClientTls {
     }
 
     /// Whether the listener requests client certificates.
-    pub fn requests_client_certificates(&self) -> bool {
+    pub(crate) fn requests_client_certificates(&self) -> bool {
         matches!(self.0.client_auth, ClientAuth::Enabled(_))
     }
 

@@ -105,7 +105,7 @@ impl Readiness {
     }
 
     /// Watches readiness. Receivers are notified only of changes.
-    pub fn changed(&self) -> watch::Receiver<bool> {
+    pub(crate) fn changed(&self) -> watch::Receiver<bool> {
         self.0.ready.subscribe()
     }
 
@@ -116,7 +116,7 @@ impl Readiness {
     }
 
     /// All checks, starting with the one for the process's phase.
-    pub fn checks(&self) -> Vec<Check> {
+    pub(crate) fn checks(&self) -> Vec<Check> {
         let state = self.0.state();
         let phase = Check { name: state.phase.check_name().into(), holds: state.phase == Phase::Started };
         std::iter::once(phase).chain(state.conditions.values().cloned()).collect()

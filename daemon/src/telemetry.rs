@@ -8,7 +8,7 @@ use tracing::dispatcher::SetGlobalDefaultError;
 use tracing_subscriber::{EnvFilter, filter::ParseError};
 
 /// The environment variable that holds the log filter, for example `info,weir_proxy=debug`.
-pub const FILTER_VARIABLE: &str = "WEIR_LOG";
+pub(crate) const FILTER_VARIABLE: &str = "WEIR_LOG";
 
 /// The target of the access log's lines. A flag of its own turns them on, so the filter lets them through at
 /// any level.

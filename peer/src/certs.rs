@@ -28,17 +28,17 @@ enum Visibility {
 }
 
 /// A peer CA with its signing key in memory.
-pub struct PeerCa {
+pub(crate) struct PeerCa {
     pem: String,
     issuer: Issuer<'static, KeyPair>,
 }
 
 /// A peer's certificate and key, as PEM.
-pub struct PeerIdentity {
+pub(crate) struct PeerIdentity {
     /// The certificate, signed directly by the CA.
-    pub certificate_pem: String,
+    pub(crate) certificate_pem: String,
     /// The private key.
-    pub key_pem: String,
+    pub(crate) key_pem: String,
 }
 
 /// An error generating or writing certificates.
@@ -74,7 +74,7 @@ pub enum CertsError {
 
 impl PeerCa {
     /// Generates a new CA.
-    pub fn generate() -> Result<Self, CertsError> {
+    pub(crate) fn generate() -> Result<Self, CertsError> {
         let key = KeyPair::generate()?;
         let mut params = ca_params("weir peer CA");
         limit_validity(&mut params);
@@ -83,17 +83,17 @@ impl PeerCa {
     }
 
     /// The CA certificate, which all peers must trust.
-    pub fn pem(&self) -> &str {
+    pub(crate) fn pem(&self) -> &str {
         &self.pem
     }
 
     /// Issues a certificate for a proxy.
-    pub fn proxy(&self) -> Result<PeerIdentity, CertsError> {
+    pub(crate) fn proxy(&self) -> Result<PeerIdentity, CertsError> {
         self.sign(&[PROXY_DNS_NAME])
     }
 
     /// Issues a certificate for the nodes of shard `index`, which is zero-based.
-    pub fn shard(&self, index: usize, count: usize) -> Result<PeerIdentity, CertsError> {
+    pub(crate) fn shard(&self, index: usize, count: usize) -> Result<PeerIdentity, CertsError> {
         if index >= count || count > Slot::COUNT {
             return Err(CertsError::NoSuchShard { index, count });
         }
@@ -113,7 +113,7 @@ impl PeerCa {
 
 impl PeerIdentity {
     /// Writes `NAME.crt` and `NAME.key` into `directory`. Fails if either exists.
-    pub fn write(&self, directory: &Path, name: &str) -> Result<(), CertsError> {
+    pub(crate) fn write(&self, directory: &Path, name: &str) -> Result<(), CertsError> {
         let path = |extension| directory.join(format!("{name}.{extension}"));
         write_new(path("key"), &self.key_pem, Visibility::Owner)?;
         write_new(path("crt"), &self.certificate_pem, Visibility::Public)

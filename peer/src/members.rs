@@ -18,7 +18,7 @@ use weir_daemon::Lifecycle;
 
 pub use address::{AddressError, NodeAddress};
 pub use dns::{Resolve, SystemResolver};
-pub use fixed::{MembersError, NodeListError, StaticNode, StaticNodeError};
+pub use fixed::{MembersError, StaticNode, StaticNodeError};
 
 /// The current set of shard node addresses. Clones share it.
 #[derive(Clone, Debug)]

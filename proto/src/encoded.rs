@@ -22,7 +22,7 @@ pub enum Encoded<M> {
 }
 
 /// A message that [`WireCodec`] can encode and decode.
-pub trait Frame: Sized + Send + 'static {
+pub(crate) trait Frame: Sized + Send + 'static {
     /// The encoded length in bytes.
     fn length(&self) -> usize;
 
@@ -35,11 +35,11 @@ pub trait Frame: Sized + Send + 'static {
 
 /// The codec of all methods: protobuf, passing already encoded messages through.
 #[derive(Clone, Copy, Debug)]
-pub struct WireCodec<E, D>(PhantomData<fn(E) -> D>);
+pub(crate) struct WireCodec<E, D>(PhantomData<fn(E) -> D>);
 
 /// One direction of [`WireCodec`].
 #[derive(Clone, Copy, Debug)]
-pub struct MessageCoder<T>(PhantomData<fn(T) -> T>);
+pub(crate) struct MessageCoder<T>(PhantomData<fn(T) -> T>);
 
 impl<M: Message + Default> Encoded<M> {
     /// Encodes a message now, so that its clones share the bytes.

@@ -25,18 +25,18 @@ pub struct NamedInterest {
 
 /// A term of a field selector.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NamedTerm {
+pub(crate) struct NamedTerm {
     /// The field to compare.
-    pub target: NamedTarget,
+    pub(crate) target: NamedTarget,
     /// Whether the field must differ from the value instead of equalling it.
-    pub is_negated: bool,
+    pub(crate) is_negated: bool,
     /// The value to compare with.
-    pub value: Arc<str>,
+    pub(crate) value: Arc<str>,
 }
 
 /// The field of a selector term.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum NamedTarget {
+pub(crate) enum NamedTarget {
     /// `metadata.name`.
     Name,
     /// `metadata.namespace`.
@@ -65,12 +65,12 @@ impl NamedInterest {
     }
 
     /// The interest's scope.
-    pub fn scope(&self) -> &Scope {
+    pub(crate) fn scope(&self) -> &Scope {
         &self.scope
     }
 
     /// Whether it matches everything in its scope.
-    pub fn is_all(&self) -> bool {
+    pub(crate) fn is_all(&self) -> bool {
         self.labels.is_everything() && self.fields.is_empty() && self.shard.is_none()
     }
 

@@ -23,7 +23,7 @@
 
 mod buf_list;
 mod demand;
-pub mod encoded;
+mod encoded;
 mod error;
 pub mod feed;
 mod followed;
@@ -46,6 +46,6 @@ pub use encoded::Encoded;
 pub use error::ProtocolError;
 pub use followed::FollowedReports;
 pub use hello::{Protocol, ProtocolRange};
-pub use interest::{NamedInterest, NamedTarget, NamedTerm};
+pub use interest::NamedInterest;
 pub use parts::MirrorRange;
 pub use relist::RoutineRelist;

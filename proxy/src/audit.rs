@@ -3,11 +3,11 @@
 //!
 //! While a sink is down, audited requests are passed through, so that upstream logs them.
 
-pub mod context;
+pub(crate) mod context;
 mod event;
-pub mod file;
+pub(crate) mod file;
 mod sink;
-pub mod webhook;
+pub(crate) mod webhook;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use prometheus_client::registry::Registry;
 use weir_core::GroupVersionResource;
 
 pub(crate) use self::event::{Event, Stage};
-pub use self::sink::{Sink, Source};
+pub use self::sink::Sink;
 use crate::auth::audit_policy::AuditPolicy;
 
 /// The audit policy and its sinks. Clones share them.
@@ -36,7 +36,7 @@ impl Audit {
     }
 
     /// Disables auditing.
-    pub fn none() -> Self {
+    pub(crate) fn none() -> Self {
         Self::new(AuditPolicy::Only(BTreeSet::new()), Vec::new())
     }
 

@@ -26,11 +26,11 @@
 //!
 //! [`authorize`]: Authorizer::authorize
 
-pub mod audit_policy;
+pub(crate) mod audit_policy;
 mod caller;
-pub mod certificate;
+pub(crate) mod certificate;
 mod chain;
-pub mod decisions;
+pub(crate) mod decisions;
 pub(crate) mod grants;
 mod identity;
 mod local;
@@ -52,15 +52,17 @@ use weir_upstream::{ClientIdentity, Upstream};
 
 use self::audit_policy::AuditPolicy;
 use self::caller::Caller;
-pub use self::chain::{InvalidUpstreamAuthorizers, UpstreamAuthorizers};
+pub use self::chain::UpstreamAuthorizers;
+pub use self::decisions::DecisionLimits;
+pub(crate) use self::decisions::DecisionMetrics;
 use self::decisions::{CallerKey, DecisionCache, DecisionKey, DecisionSource, ReviewOutcome, Verdict};
-pub use self::decisions::{DecisionLimits, DecisionMetrics};
-pub use self::grants::{RecheckLimits, WatchGrant};
+pub use self::grants::RecheckLimits;
+pub(crate) use self::grants::WatchGrant;
 use self::grants::{RecheckMetrics, RevocationCause, WatchGrants};
-pub use self::identity::Identity;
+pub(crate) use self::identity::Identity;
 use self::identity::{Authentication, IdentityCache};
 use self::local::LocalAuthorizer;
-pub use self::local::verdict::LocalVerdict;
+pub(crate) use self::local::verdict::LocalVerdict;
 use self::review::ResourceAttributes;
 use self::review::attributes::Attributes;
 pub(crate) use self::review::limit::QUEUE_TIMEOUT;
@@ -76,7 +78,7 @@ pub use self::tasks::recheck::Rechecks;
 
 /// Proof that upstream allows the caller's read. Only [`Authorizer::authorize`] creates one.
 #[derive(Debug)]
-pub struct Permit {
+pub(crate) struct Permit {
     key: DecisionKey,
     /// When the decision was made.
     allowed_at: Instant,
@@ -92,7 +94,7 @@ pub struct Permit {
 
 /// The reason why a request has no permit. Except for `QueueFull`, the request is passed through.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NoPermit {
+pub(crate) enum NoPermit {
     /// The request has no bearer token or client certificate. It is anonymous or uses a method that weir does
     /// not handle.
     #[error("no credential")]
@@ -151,7 +153,7 @@ pub struct Authorizer {
 
 impl Permit {
     /// The review's reason, if the resource is audited and upstream gave one.
-    pub fn reason(&self) -> Option<Arc<str>> {
+    pub(crate) fn reason(&self) -> Option<Arc<str>> {
         self.reason.clone()
     }
 
@@ -286,7 +288,7 @@ impl Authorizer {
 
     /// Reauthorizes a permit for as long as its response goes on. If the caller got a 401 after the permit
     /// was given, the grant is revoked from the start.
-    pub fn watch_grant(&self, permit: &Permit, info: &RequestInfo) -> WatchGrant {
+    pub(crate) fn watch_grant(&self, permit: &Permit, info: &RequestInfo) -> WatchGrant {
         let Permit { key, allowed_at, caller, .. } = permit;
         let caller_key = permit.caller_key;
         let mut grant = self.grants.add(*key, *allowed_at, caller_key, caller, info);
@@ -309,7 +311,7 @@ impl Authorizer {
 
     /// The identity of a permit's holder. `None` if upstream does not identify it. During an outage, returns
     /// the last known identity, so that a cached decision also serves audited resources.
-    pub async fn identity(&self, permit: &Permit) -> Option<Arc<Identity>> {
+    pub(crate) async fn identity(&self, permit: &Permit) -> Option<Arc<Identity>> {
         let caller_key = permit.caller_key;
         let last_known = self.identities.last(caller_key).await.and_then(|known| known.identity.clone());
         tokio::select! {

@@ -59,13 +59,13 @@ struct Period {
 
 /// A guard that makes the drain wait for a client until it is dropped.
 #[derive(Debug)]
-pub struct DrainGuard {
+pub(crate) struct DrainGuard {
     _token: TaskTrackerToken,
 }
 
 /// The drain deadline of one watch.
 #[derive(Debug)]
-pub struct DrainDeadline {
+pub(crate) struct DrainDeadline {
     drain: Drain,
     id: u64,
     changed: oneshot::Receiver<()>,
@@ -104,17 +104,17 @@ impl Drain {
     }
 
     /// Waits until the drain has begun.
-    pub async fn begun(&self) {
+    pub(crate) async fn begun(&self) {
         self.0.begun.cancelled().await;
     }
 
     /// Whether the drain has begun.
-    pub fn has_begun(&self) -> bool {
+    pub(crate) fn has_begun(&self) -> bool {
         self.0.begun.is_cancelled()
     }
 
     /// Waits until new connections should no longer be accepted.
-    pub async fn closed(&self) {
+    pub(crate) async fn closed(&self) {
         self.sleep_until_fraction(ACCEPT_FRACTION).await;
     }
 
@@ -132,12 +132,12 @@ impl Drain {
     }
 
     /// Registers a client that the drain waits for.
-    pub fn client(&self) -> DrainGuard {
+    pub(crate) fn client(&self) -> DrainGuard {
         DrainGuard { _token: self.0.clients.token() }
     }
 
     /// Registers a watch for a drain deadline.
-    pub fn deadline(&self) -> DrainDeadline {
+    pub(crate) fn deadline(&self) -> DrainDeadline {
         let (sender, changed) = oneshot::channel();
         let mut state = self.0.state.lock();
         let id = state.next_id;
@@ -185,18 +185,18 @@ impl Period {
 
 impl DrainDeadline {
     /// Whether the watch's deadline has passed.
-    pub fn has_passed(&mut self) -> bool {
+    pub(crate) fn has_passed(&mut self) -> bool {
         self.refresh();
         self.deadlines.as_ref().is_some_and(|deadlines| Instant::now() >= deadlines.at)
     }
 
     /// Waits for the watch's deadline.
-    pub async fn wait(&mut self) {
+    pub(crate) async fn wait(&mut self) {
         self.until(|deadlines| deadlines.at).await;
     }
 
     /// Waits for the final deadline, which also ends initial events.
-    pub async fn wait_final(&mut self) {
+    pub(crate) async fn wait_final(&mut self) {
         self.until(|deadlines| deadlines.latest).await;
     }
 
@@ -221,13 +221,13 @@ impl DrainDeadline {
     }
 
     /// Ready when [`DrainDeadline::instant`] has changed.
-    pub fn poll_changed(&mut self, context: &mut Context<'_>) -> Poll<()> {
+    pub(crate) fn poll_changed(&mut self, context: &mut Context<'_>) -> Poll<()> {
         // The drain notifies by dropping the sender; nothing is ever sent.
         Pin::new(&mut self.changed).poll(context).map(|_| self.renew())
     }
 
     /// The watch's deadline, if set, for callers with their own timer.
-    pub fn instant(&self) -> Option<Instant> {
+    pub(crate) fn instant(&self) -> Option<Instant> {
         self.deadlines.as_ref().map(|deadlines| deadlines.at)
     }
 

@@ -6,7 +6,7 @@ mod clients;
 mod config;
 pub(crate) mod cpu;
 mod direct;
-pub mod fallback;
+pub(crate) mod fallback;
 mod guard;
 mod in_flight;
 mod metrics;

@@ -23,7 +23,7 @@ mod comparison;
 pub(crate) mod driver;
 pub(crate) mod schedule;
 pub(crate) mod scope;
-pub mod upstream_list;
+pub(crate) mod upstream_list;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,15 +69,15 @@ pub enum NotFresh {
 
 /// A state that is fresh enough.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Fresh {
+pub(crate) struct Fresh {
     /// The revision at which the mirror is read.
-    pub content: ResourceVersion,
+    pub(crate) content: ResourceVersion,
     /// The resourceVersion to report. Exceeds `content` if a comparison proved the scope unchanged since.
-    pub label: ResourceVersion,
+    pub(crate) label: ResourceVersion,
     /// The proof, if one was required.
-    pub proof: Option<Proof>,
+    pub(crate) proof: Option<Proof>,
     /// The slot of the scope's single object at `content`, if the proof revealed it.
-    pub slot: Option<Slot>,
+    pub(crate) slot: Option<Slot>,
 }
 
 /// A state that is fresh enough, with the history in which it has to be read.
@@ -85,12 +85,12 @@ pub struct Fresh {
 pub struct Proved {
     pub(crate) epoch: Arc<Epoch>,
     /// The state.
-    pub fresh: Fresh,
+    pub(crate) fresh: Fresh,
 }
 
 impl Fresh {
     /// The state at `revision`, without a proof.
-    pub fn at(revision: ResourceVersion) -> Self {
+    pub(crate) fn at(revision: ResourceVersion) -> Self {
         Self { content: revision, label: revision, proof: None, slot: None }
     }
 

@@ -11,9 +11,9 @@ mod buffers;
 mod consistent_get;
 mod delegate;
 mod fallback;
-pub mod get;
+pub(crate) mod get;
 mod handover;
-pub mod list;
+pub(crate) mod list;
 mod loading;
 pub(crate) mod options;
 pub(crate) mod outcome;
@@ -25,7 +25,7 @@ mod sharded;
 mod slow_review;
 mod upstream_watch;
 mod verdict;
-pub mod watch;
+pub(crate) mod watch;
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -105,7 +105,7 @@ impl Proxy {
     }
 
     /// The handle that drains clients at shutdown.
-    pub fn drain(&self) -> &Drain {
+    pub(crate) fn drain(&self) -> &Drain {
         &self.drain
     }
 

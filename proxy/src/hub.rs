@@ -7,10 +7,10 @@
 //! A run of events is not copied into one contiguous buffer, since one stalled watch would keep the whole
 //! copy in memory.
 
-pub mod activity;
+pub(crate) mod activity;
 pub(crate) mod delivery;
-pub mod fanout;
-pub mod follow;
+pub(crate) mod fanout;
+pub(crate) mod follow;
 pub(crate) mod relists;
 
 use std::collections::{VecDeque, vec_deque};
@@ -54,18 +54,18 @@ pub struct Hub {
 
 /// Consecutive events in wire format, encoded once by the first watch that reads them.
 #[derive(Clone, Debug)]
-pub struct Run {
+pub(crate) struct Run {
     /// The revisions of the first and last event.
-    pub events: RangeInclusive<ResourceVersion>,
+    pub(crate) events: RangeInclusive<ResourceVersion>,
     /// The content coding of `parts`.
-    pub coding: Coding,
+    pub(crate) coding: Coding,
     /// The encoded bytes, mostly references to the objects.
-    pub parts: Arc<[Bytes]>,
+    pub(crate) parts: Arc<[Bytes]>,
 }
 
 /// The content coding of a watch, the only way in which the encodings of one hub's watches differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Coding {
+pub(crate) enum Coding {
     /// Uncompressed.
     Identity,
     /// Blocks of a gzip member.
@@ -113,7 +113,7 @@ impl Hub {
     }
 
     /// The total size of the buffered objects in bytes.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
@@ -128,7 +128,7 @@ impl Hub {
 
     /// Evicts the events that were already buffered at the last sweep. With size limits alone, the hubs of
     /// thousands of kubelets would fill over days with objects that no store holds any more.
-    pub fn sweep(&mut self) {
+    pub(crate) fn sweep(&mut self) {
         self.trim_while(|hub| hub.floor < hub.swept_up_to);
         self.swept_up_to = self.events.back().map_or(self.floor, |event| event.rv);
         self.events.shrink_to(2 * self.events.len());
@@ -151,13 +151,13 @@ impl Hub {
     }
 
     /// Caches the encoding of events returned by [`Hub::read`].
-    pub fn cache_run(&mut self, run: Run) {
+    pub(crate) fn cache_run(&mut self, run: Run) {
         self.runs.truncate(MAX_RUNS - 1);
         self.runs.push_front(run);
     }
 
     /// The cached encoding of exactly the events that [`Hub::read`] would return, if any.
-    pub fn run(&self, cursor: ResourceVersion, max: usize, coding: Coding) -> Option<&Run> {
+    pub(crate) fn run(&self, cursor: ResourceVersion, max: usize, coding: Coding) -> Option<&Run> {
         let mut events = self.after(cursor).take(max).map(|event| event.rv);
         let first = events.next().filter(|_| cursor >= self.floor)?;
         let events = first..=events.next_back().unwrap_or(first);

@@ -15,41 +15,75 @@
 //!
 //! ```no_run,standalone_crate
 //! # use weir_daemon::{Lifecycle, clients::ClientPort};
-//! # use weir_proxy::{handler::Proxy, server::{Server, ServerOptions}};
+//! # use weir_proxy::{Proxy, Server, ServerOptions};
 //! async fn serve(proxy: Proxy, port: ClientPort, lifecycle: Lifecycle) {
 //!     Server::new(proxy.into(), lifecycle, ServerOptions::default()).run(port).await;
 //! }
 //! ```
 
-pub mod audit;
-pub mod auth;
+mod audit;
+mod auth;
 mod buckets;
-pub mod drain;
-pub mod flow_control;
-pub mod freshness;
-pub mod handler;
-pub mod hub;
-pub mod link;
-pub mod merge;
-pub mod metrics;
-pub mod mirror;
-pub mod observe;
-pub mod pass;
-pub mod passthrough;
-pub mod peers;
+mod drain;
+mod flow_control;
+mod freshness;
+mod handler;
+mod hub;
+mod link;
+mod merge;
+mod metrics;
+mod mirror;
+mod observe;
+mod pass;
+mod passthrough;
+mod peers;
 mod readers;
 mod replay_limit;
 mod replica_rule;
-pub mod request;
-pub mod response;
+mod request;
+mod response;
 #[cfg(test)]
 #[path = "../../fuzz/seeds.rs"]
 mod seeds;
-pub mod server;
-pub mod shard_prefix;
-pub mod shards;
+mod server;
+mod shard_prefix;
+mod shards;
+
+pub use audit::file::{FileOptions, LogFile};
+pub use audit::webhook::Webhook;
+pub use audit::{Audit, Sink};
+pub use auth::audit_policy::AuditPolicy;
 pub use auth::grants::{DEFAULT_RECHECK_RATE, RECHECK_INTERVAL};
+pub use auth::{
+    Authorizer, AuthorizerOptions, DecisionLimits, PodReader, RbacReader, RecheckLimits, Rechecks,
+    UpstreamAuthorizers,
+};
+pub use drain::Drain;
+pub use flow_control::{ClientLimiter, ClientLimits, InFlightLimits, RateLimit};
 pub use freshness::schedule::{Action, Lag, Schedule, Situation, Step};
+pub use freshness::{ProofFallback, is_reached_upstream, prove};
+pub use handler::Proxy;
+pub use handler::get::get;
 pub use handler::options::{DEFAULT_DIRECT_READS, MAX_DIRECT_OBJECTS, ProxyOptions, ProxyParts};
+pub use hub::{Hub, HubBounds, Read};
+pub use link::Link;
+pub use merge::{InterestId, LogRequestId, Merges, NodeIndex, Output, ShardIndex};
+pub use metrics::{MirrorMetrics, PeerMetrics, ReplicaMetrics};
+pub use mirror::Mirror;
+pub use mirror::compaction::COMPACTION_INTERVAL;
+pub use mirror::consistency::CHECK_INTERVAL;
 pub use mirror::fleets::{Fleets, Reader};
+pub use mirror::local_replicas::LocalReplicaOptions;
 pub use mirror::options::{IDLE_TIMEOUT, MirrorOptions};
+pub use mirror::registry::{Backing, MirrorState, Mirrors, StartError};
+pub use mirror::status::ReplicaReport;
+pub use observe::{
+    AccessLog, Observer, PassedTotal, RequestRecord, RequestSink, RequestTotal, Source, Stage,
+};
+pub use pass::{Pass, PassReason, Refusal};
+pub use passthrough::Passthrough;
+pub use peers::Peers;
+pub use request::{ReadRequest, Target};
+pub use server::accept::ConnectionLimits;
+pub use server::{HEADER_TIMEOUT, Server, ServerOptions, WRITE_TIMEOUT};
+pub use shard_prefix::ResourceNames;

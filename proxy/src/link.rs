@@ -13,9 +13,7 @@ use weir_core::message::{
 };
 use weir_core::statement::Statement;
 use weir_core::{History, Object, ObjectKey, ResourceVersion, SlotSet, SourceId};
-use weir_shard_node::HEARTBEAT_INTERVAL;
-use weir_shard_node::shard::SessionId;
-use weir_shard_node::shard::cell::{Outbox, ShardCell};
+use weir_shard_node::{HEARTBEAT_INTERVAL, Outbox, SessionId, ShardCell};
 
 use crate::peers::LIVENESS_INTERVAL;
 use crate::peers::peer::Peer;
@@ -45,7 +43,7 @@ pub struct LocalLink {
 
 impl Link {
     /// Creates a link to a node in this process.
-    pub fn local(cell: Arc<ShardCell>) -> Self {
+    pub(crate) fn local(cell: Arc<ShardCell>) -> Self {
         Self::Local(LocalLink { cell, outbox: Arc::default() })
     }
 
@@ -90,7 +88,7 @@ impl Link {
     }
 
     /// Takes the node's pending messages. `wake` is notified when there are more.
-    pub fn take(&self, wake: &Arc<Notify>) -> Vec<SessionEvent> {
+    pub(crate) fn take(&self, wake: &Arc<Notify>) -> Vec<SessionEvent> {
         match self {
             Self::Local(link) => link.take(wake),
             Self::Remote(mirror) => mirror.take(),
@@ -98,7 +96,7 @@ impl Link {
     }
 
     /// Sends a session message. It is dropped if the node is disconnected.
-    pub fn send(&self, message: ToNode) {
+    pub(crate) fn send(&self, message: ToNode) {
         match self {
             Self::Local(LocalLink { cell, .. }) => cell.on_session(SESSION, message),
             Self::Remote(mirror) => mirror.send(message),
@@ -107,14 +105,14 @@ impl Link {
 
     /// Tells a remote node that a caller is waiting for it to reach `at`. A local node reports progress
     /// immediately anyway.
-    pub fn reach(&self, at: ResourceVersion) {
+    pub(crate) fn reach(&self, at: ResourceVersion) {
         if let Self::Remote(mirror) = self {
             mirror.reach(at);
         }
     }
 
     /// Reads a chunk of a snapshot.
-    pub async fn snapshot(&self, request: &SnapshotRequest) -> Result<SnapshotChunk, ShardReadError> {
+    pub(crate) async fn snapshot(&self, request: &SnapshotRequest) -> Result<SnapshotChunk, ShardReadError> {
         match self {
             Self::Local(LocalLink { cell, .. }) => cell.snapshot(request),
             Self::Remote(mirror) => Box::pin(mirror.snapshot(request)).await,
@@ -122,7 +120,7 @@ impl Link {
     }
 
     /// Reads one object at `at`, if it is in `slots`.
-    pub async fn get_object(
+    pub(crate) async fn get_object(
         &self,
         history: History,
         slots: &SlotSet,
@@ -148,7 +146,7 @@ impl Link {
     }
 
     /// Reads a chunk of an interest's log. A long scan waits for its turn, also on a local node.
-    pub async fn log(&self, request: &LogRequest) -> Result<Statement<InterestEvent>, ShardReadError> {
+    pub(crate) async fn log(&self, request: &LogRequest) -> Result<Statement<InterestEvent>, ShardReadError> {
         match self {
             Self::Local(LocalLink { cell, .. }) => cell.read_log(request, usize::MAX).await,
             Self::Remote(mirror) => Box::pin(mirror.log(request)).await,
@@ -156,7 +154,7 @@ impl Link {
     }
 
     /// Counts the objects of an interest at a revision.
-    pub async fn count(&self, request: CountRequest) -> Result<ObjectCount, ShardReadError> {
+    pub(crate) async fn count(&self, request: CountRequest) -> Result<ObjectCount, ShardReadError> {
         match self {
             Self::Local(LocalLink { cell, .. }) => cell.count(request),
             Self::Remote(mirror) => Box::pin(mirror.count(&request)).await,
@@ -166,7 +164,7 @@ impl Link {
 
 impl LocalLink {
     /// The local node, for synchronous calls.
-    pub fn cell(&self) -> &Arc<ShardCell> {
+    pub(crate) fn cell(&self) -> &Arc<ShardCell> {
         &self.cell
     }
 

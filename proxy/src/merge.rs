@@ -33,7 +33,8 @@ use interest::{Blocker, Buffered, Merge};
 use nodes::Nodes;
 use range::Range;
 
-pub use types::{CREDIT, End, InterestId, LogRequestId, NodeIndex, Output, ShardIndex};
+pub(crate) use types::{CREDIT, End};
+pub use types::{InterestId, LogRequestId, NodeIndex, Output, ShardIndex};
 
 /// All open interests of one mirror.
 #[derive(Debug)]
@@ -79,7 +80,7 @@ impl Merges {
     }
 
     /// The number of open interests.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.merges.len()
     }
 

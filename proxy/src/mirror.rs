@@ -4,26 +4,26 @@
 //! work. It can serve once every shard has loaded a list. It ends when it has been idle for long or upstream
 //! no longer serves its resource.
 
-pub mod compaction;
-pub mod consistency;
+pub(crate) mod compaction;
+pub(crate) mod consistency;
 mod demand;
 pub(crate) mod epoch;
 mod families;
-pub mod feed;
+pub(crate) mod feed;
 pub(crate) mod fleets;
 mod get_sharing;
 mod lifecycle;
-pub mod local_replicas;
+pub(crate) mod local_replicas;
 mod memory;
 mod nodes;
 pub(crate) mod options;
-pub mod point_reads;
-pub mod proofs;
-pub mod registry;
-pub mod remaining;
+pub(crate) mod point_reads;
+pub(crate) mod proofs;
+pub(crate) mod registry;
+pub(crate) mod remaining;
 pub(crate) mod segment_cache;
 mod startup;
-pub mod status;
+pub(crate) mod status;
 mod totals;
 mod watchdog;
 
@@ -101,12 +101,12 @@ impl Mirror {
     }
 
     /// The mirrored resource and its schema.
-    pub fn spec(&self) -> &Arc<MirrorSpec> {
+    pub(crate) fn spec(&self) -> &Arc<MirrorSpec> {
         &self.spec
     }
 
     /// The details that responses copy from upstream, such as warnings. `None` before the first list.
-    pub fn facts(&self) -> Option<Arc<MirrorFacts>> {
+    pub(crate) fn facts(&self) -> Option<Arc<MirrorFacts>> {
         self.feed.facts().borrow().clone()
     }
 
@@ -121,7 +121,7 @@ impl Mirror {
     }
 
     /// Waits until all shards have content, for example after they were emptied.
-    pub async fn loaded(&self) {
+    pub(crate) async fn loaded(&self) {
         self.reached(ResourceVersion::ZERO.next()).await;
     }
 
@@ -136,7 +136,7 @@ impl Mirror {
     }
 
     /// The rate limiter for single-object probes.
-    pub fn point_reads(&self) -> &PointReads {
+    pub(crate) fn point_reads(&self) -> &PointReads {
         &self.point_reads
     }
 
@@ -156,7 +156,7 @@ impl Mirror {
     }
 
     /// The proof metrics and timeout.
-    pub fn proofs(&self) -> &Proofs {
+    pub(crate) fn proofs(&self) -> &Proofs {
         &self.proofs
     }
 
@@ -202,12 +202,12 @@ impl Mirror {
 
     /// Like [`Mirror::newest`], but waits up to 1 s if the remaining replicas are behind a revision already
     /// served.
-    pub async fn wait_for_newest(&self) -> Option<ResourceVersion> {
+    pub(crate) async fn wait_for_newest(&self) -> Option<ResourceVersion> {
         self.epoch()?.wait_for_newest(ResourceVersion::ZERO).await
     }
 
     /// The cache of `remainingItemCount` values.
-    pub fn remaining_counts(&self) -> &RemainingCounts {
+    pub(crate) fn remaining_counts(&self) -> &RemainingCounts {
         &self.remaining_counts
     }
 
@@ -227,19 +227,19 @@ impl Mirror {
     }
 
     /// Records that upstream has reached `revision`.
-    pub fn record_proved(&self, revision: ResourceVersion) {
+    pub(crate) fn record_proved(&self, revision: ResourceVersion) {
         if let Some(epoch) = self.epoch() {
             epoch.record_proved(revision);
         }
     }
 
     /// The highest revision that upstream is known to have reached.
-    pub fn highest_proved(&self) -> ResourceVersion {
+    pub(crate) fn highest_proved(&self) -> ResourceVersion {
         self.epoch().map(|epoch| epoch.highest_proved()).unwrap_or_default()
     }
 
     /// Reports a mismatch with upstream to the consistency check. The mirror may merely be behind.
-    pub fn report_mismatch(&self, sample: UpstreamSample) {
+    pub(crate) fn report_mismatch(&self, sample: UpstreamSample) {
         self.mismatch.send_replace(Some(sample));
     }
 

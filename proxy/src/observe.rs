@@ -46,7 +46,7 @@ struct Shared {
 
 /// A request without a response. If it is dropped, the request counts as canceled.
 #[derive(Debug)]
-pub struct PendingRequest<'a> {
+pub(crate) struct PendingRequest<'a> {
     observer: &'a Observer,
     started: Instant,
     /// `None` once the request has been counted.
@@ -57,7 +57,7 @@ pub struct PendingRequest<'a> {
 
 /// A response that is being sent. Dropping it ends the request.
 #[derive(Debug)]
-pub struct Observation {
+pub(crate) struct Observation {
     observer: Observer,
     exchange: Arc<Exchange>,
     started: Instant,
@@ -131,7 +131,7 @@ impl Observer {
     }
 
     /// Starts observing a request. `info` saves parsing it again.
-    pub fn start(&self, parts: &Parts, info: Option<&RequestInfo>) -> PendingRequest<'_> {
+    pub(crate) fn start(&self, parts: &Parts, info: Option<&RequestInfo>) -> PendingRequest<'_> {
         let started = Instant::now();
         let parsed = if info.is_none() { record::parse(parts) } else { None };
         let info = info.or(parsed.as_ref());
@@ -201,7 +201,7 @@ impl PendingRequest<'_> {
     }
 
     /// Counts the request. The result has to live as long as the response's body.
-    pub fn respond<B>(mut self, response: &Response<B>) -> Observation {
+    pub(crate) fn respond<B>(mut self, response: &Response<B>) -> Observation {
         let kind = self.kind.take().expect("only this function and drop take it");
         if let Some(record) = &mut self.record {
             record.add_response(response);
@@ -250,7 +250,7 @@ impl Drop for PendingRequest<'_> {
 
 impl Observation {
     /// Counts bytes of the body.
-    pub fn add_bytes(&self, bytes: usize) {
+    pub(crate) fn add_bytes(&self, bytes: usize) {
         self.exchange.sent.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 }

@@ -84,7 +84,7 @@ impl Pass {
     }
 
     /// The `cause` in the access log. `None` if the reason is exact.
-    pub fn cause(self) -> Option<&'static str> {
+    pub(crate) fn cause(self) -> Option<&'static str> {
         self.reason_and_cause().1
     }
 
@@ -200,7 +200,7 @@ impl PassReason {
     }
 
     /// The value of the header `Weir-Answered-By`.
-    pub fn answered_by(self) -> &'static str {
+    pub(crate) fn answered_by(self) -> &'static str {
         match self {
             Self::NotARead => "passed; not a read of objects",
             Self::Upgrade => "passed; upgrade",

@@ -34,11 +34,11 @@ use weir_upstream::{
     SelectorIgnored, ServerClock, ShardSupport, Upstream,
 };
 
-pub use self::body::PassedBody;
+pub(crate) use self::body::PassedBody;
 use self::configured::CorsCache;
 use self::headers::Via;
 pub(crate) use self::headers::asks_for_upgrade;
-pub use self::tunnel::ConnectionPermits;
+pub(crate) use self::tunnel::ConnectionPermits;
 use crate::drain::Drain;
 use crate::pass::Pass;
 
@@ -69,7 +69,7 @@ const MAX_ATTEMPTS: usize = 3;
 
 /// The address of the client's connection, which the server puts into each request's extensions.
 #[derive(Clone, Copy, Debug)]
-pub struct PeerAddress(pub IpAddr);
+pub(crate) struct PeerAddress(pub IpAddr);
 
 /// The extension of a request whose shard selector may reach upstream.
 #[derive(Clone, Copy, Debug)]
@@ -178,7 +178,7 @@ impl Passthrough {
     }
 
     /// Sends a GET for `path` on a client's behalf, with its credentials and its trace context.
-    pub async fn get_as_client(
+    pub(crate) async fn get_as_client(
         &self,
         client: &Parts,
         path: &str,

@@ -6,7 +6,7 @@
 mod demand;
 pub(crate) mod feeds;
 mod names;
-pub mod peer;
+pub(crate) mod peer;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -124,7 +124,7 @@ impl Peers {
     }
 
     /// Subscribes to membership changes.
-    pub fn changed(&self) -> watch::Receiver<u64> {
+    pub(crate) fn changed(&self) -> watch::Receiver<u64> {
         self.changed.subscribe()
     }
 

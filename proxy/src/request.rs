@@ -28,7 +28,7 @@ const MAX_NAME_BYTES: usize = 1_024;
 #[derive(Debug)]
 pub struct ReadRequest {
     /// The authorization attributes.
-    pub info: RequestInfo,
+    pub(crate) info: RequestInfo,
     /// The query parameters.
     pub query: Query,
     /// The resource to read.
@@ -72,11 +72,11 @@ pub(crate) enum ReadKind {
 
 /// The encoding of a response from a mirror.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ResponseFormat {
+pub(crate) struct ResponseFormat {
     /// The representation of the mirror to read.
-    pub representation: Representation,
+    pub(crate) representation: Representation,
     /// Whether JSON is indented.
-    pub is_pretty: bool,
+    pub(crate) is_pretty: bool,
 }
 
 /// The mirror that would serve a read, and the encoding of the response.
@@ -128,7 +128,7 @@ impl ReadRequest {
 
     /// Whether a list or watch has a non-empty `shardSelector`, valid or not. Gets never do, because upstream
     /// ignores list options there.
-    pub fn has_shard_selector(&self) -> bool {
+    pub(crate) fn has_shard_selector(&self) -> bool {
         let is_list = !matches!(self.target, Target::Object { .. });
         let has_value = self.query.get("shardSelector").is_some_and(|value| !value.is_empty());
         is_list && (has_value || self.query.drops("shardSelector"))
@@ -136,7 +136,7 @@ impl ReadRequest {
 
     /// The 410 for a compacted revision. For a paginated list, it includes a token that continues at the
     /// latest revision.
-    pub fn too_old(&self) -> Status {
+    pub(crate) fn too_old(&self) -> Status {
         let token = self.query.get("continue").and_then(|token| ContinueToken::decode(token).ok());
         token.map_or_else(Status::list_too_old, |token| Status::expired_token(&token.start))
     }
@@ -183,7 +183,7 @@ impl ReadRequest {
     }
 
     /// Negotiates the response encoding. `None` if no mirror of objects or metadata can provide it.
-    pub fn negotiate(&self, parts: &Parts, family: Family) -> Option<ResponseFormat> {
+    pub(crate) fn negotiate(&self, parts: &Parts, family: Family) -> Option<ResponseFormat> {
         let verb = match self.kind() {
             ReadKind::Get => ReadVerb::Get,
             ReadKind::List => ReadVerb::List,
@@ -248,7 +248,7 @@ impl ReadRequest {
     }
 
     /// The ID of the mirror that serves `format`.
-    pub fn mirror_id(&self, format: ResponseFormat) -> MirrorId {
+    pub(crate) fn mirror_id(&self, format: ResponseFormat) -> MirrorId {
         self.resource.clone().mirrored_as(format.representation)
     }
 }
@@ -262,7 +262,7 @@ fn has_overlong_value(field_selector: &str) -> bool {
 
 /// The inputs to content negotiation. `None` if a header is not visible ASCII, which upstream may still
 /// accept.
-pub fn negotiation_inputs<'a>(parts: &'a Parts, query: &'a Query) -> Option<NegotiationRequest<'a>> {
+pub(crate) fn negotiation_inputs<'a>(parts: &'a Parts, query: &'a Query) -> Option<NegotiationRequest<'a>> {
     let text = |name| parts.headers.get(name).map(|value| value.to_str()).transpose().ok();
     Some(NegotiationRequest {
         accept: text(header::ACCEPT)?,
@@ -273,7 +273,7 @@ pub fn negotiation_inputs<'a>(parts: &'a Parts, query: &'a Query) -> Option<Nego
 }
 
 /// Removes shard selectors from the query. Returns false if the remainder is not a valid URI.
-pub fn remove_shard_selector(parts: &mut Parts) -> bool {
+pub(crate) fn remove_shard_selector(parts: &mut Parts) -> bool {
     let Some(query) = parts.uri.query() else { return true };
     let is_kept = |pair: &&str| !has_shard_selector(&Query::parse(pair)) && !pair.contains("shardSelector");
     let query = query.split('&').filter(is_kept).collect::<Vec<_>>().join("&");
@@ -287,6 +287,6 @@ fn has_shard_selector(query: &Query) -> bool {
 }
 
 /// The 406 for a shard selector on a request that weir cannot serve from a mirror.
-pub fn shard_selector_not_acceptable(reason: &str) -> Status {
+pub(crate) fn shard_selector_not_acceptable(reason: &str) -> Status {
     Status::new(406, "NotAcceptable", format!("shardSelector cannot be honoured here: {reason}"))
 }

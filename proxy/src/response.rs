@@ -1,13 +1,13 @@
 //! Response bodies for lists, watches and errors, in each encoding.
 
-pub mod body;
-pub mod gzip;
-pub mod initial;
-pub mod list;
+pub(crate) mod body;
+pub(crate) mod gzip;
+pub(crate) mod initial;
+pub(crate) mod list;
 pub(crate) mod prefixed;
-pub mod pretty;
+pub(crate) mod pretty;
 mod segmenter;
 mod shared;
-pub mod status;
+pub(crate) mod status;
 mod table;
-pub mod watch;
+pub(crate) mod watch;

@@ -7,7 +7,7 @@
 //! The idle timeout is longer than the idle timeouts of common clients, because the client should be the
 //! first to close.
 
-pub mod accept;
+pub(crate) mod accept;
 mod forwarder_check;
 mod http2;
 mod idle;

@@ -9,7 +9,7 @@
 
 pub(crate) mod item;
 mod replicas;
-pub mod snapshot;
+pub(crate) mod snapshot;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use weir_core::message::{
 use weir_core::statement::Statement;
 use weir_core::window::Window;
 use weir_core::{History, Object, ObjectKey, ResourceVersion, Slot, SlotSet, SourceId};
-use weir_shard_node::shard::cell::ShardCell;
+use weir_shard_node::ShardCell;
 
 use crate::link::Link;
 use crate::merge::{NodeIndex, ShardIndex};
@@ -71,7 +71,7 @@ pub(crate) struct ReadBytes {
 
 impl Shards {
     /// Creates the shards, without any nodes yet.
-    pub fn new(slots: Vec<SlotSet>) -> Self {
+    pub(crate) fn new(slots: Vec<SlotSet>) -> Self {
         let inner = Arc::new(Inner {
             slots,
             links: ArcSwap::default(),
@@ -94,7 +94,7 @@ impl Shards {
     }
 
     /// Creates one shard per local node.
-    pub fn local(cells: Vec<Arc<ShardCell>>) -> Self {
+    pub(crate) fn local(cells: Vec<Arc<ShardCell>>) -> Self {
         let shards = Self::new(cells.iter().map(|cell| cell.slots()).collect());
         for (index, cell) in cells.into_iter().enumerate() {
             shards.add(NodeIndex(index), &Link::local(cell));
@@ -108,7 +108,7 @@ impl Shards {
     }
 
     /// Adds a node.
-    pub fn add(&self, node: NodeIndex, link: &Link) {
+    pub(crate) fn add(&self, node: NodeIndex, link: &Link) {
         self.inner.links.rcu(|links| {
             let mut links = BTreeMap::clone(links);
             links.entry(node).or_insert_with(|| link.clone());
@@ -131,12 +131,12 @@ impl Shards {
     }
 
     /// The link to `node`, if it is known.
-    pub fn link(&self, node: NodeIndex) -> Option<Link> {
+    pub(crate) fn link(&self, node: NodeIndex) -> Option<Link> {
         self.inner.links.load().get(&node).cloned()
     }
 
     /// The slots of each shard.
-    pub fn slots(&self) -> &[SlotSet] {
+    pub(crate) fn slots(&self) -> &[SlotSet] {
         &self.inner.slots
     }
 
@@ -160,12 +160,12 @@ impl Shards {
     }
 
     /// The oldest history that any node still holds.
-    pub fn oldest_history(&self) -> Option<History> {
+    pub(crate) fn oldest_history(&self) -> Option<History> {
         self.inner.links.load().values().filter_map(Link::status).map(|status| status.history).min()
     }
 
     /// The revisions that all shards can serve in the latest history, if any.
-    pub fn window(&self) -> Option<Window> {
+    pub(crate) fn window(&self) -> Option<Window> {
         let (_, statuses) = self.latest_replicas()?;
         let shards = self.inner.slots.iter().map(|slots| {
             statuses.iter().filter(move |status| status.slots.covers(slots)).map(|status| status.window)
@@ -220,7 +220,7 @@ impl Shards {
 
     /// Opens a snapshot from the first key. With a `slot` known to hold all matches, reads only that slot's
     /// shard.
-    pub async fn snapshot_in(
+    pub(crate) async fn snapshot_in(
         &self,
         interest: &Arc<Interest>,
         at: ResourceVersion,
@@ -248,7 +248,7 @@ impl Shards {
     }
 
     /// Counts an interest's objects at `at`, starting at `from`. Each shard stops counting at `limit`.
-    pub async fn count_from(
+    pub(crate) async fn count_from(
         &self,
         interest: &Arc<Interest>,
         at: ResourceVersion,
@@ -266,7 +266,7 @@ impl Shards {
     }
 
     /// Reads a shard's log from any of its replicas.
-    pub async fn log(
+    pub(crate) async fn log(
         &self,
         shard: ShardIndex,
         request: &LogRequest,

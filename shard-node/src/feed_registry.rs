@@ -4,9 +4,9 @@
 //! A feed reads its content only from upstream, never from another feed, so two nodes that each choose the
 //! other as a mirror's feed cannot deadlock.
 
-pub mod configured;
+pub(crate) mod configured;
 mod metrics;
-pub mod starting;
+pub(crate) mod starting;
 mod subscription;
 
 use std::collections::HashMap;
@@ -26,7 +26,7 @@ use weir_proto::{FollowedReports, RoutineRelist};
 use weir_upstream::Upstream;
 
 pub use metrics::FeedRegistryMetrics;
-pub use subscription::{FeedUpdate, LocalSubscription, SubscriberLagged};
+pub(crate) use subscription::{FeedUpdate, LocalSubscription, SubscriberLagged};
 
 use crate::feed::consistency::Replicas;
 use crate::feed::freshness;
@@ -42,7 +42,7 @@ use crate::supervised::{Running, Supervised};
 use starting::DiscoveryError;
 
 /// How long a feed keeps running without subscribers: long enough for a rolling restart of all of them.
-pub const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long proxies can learn the last relist of a feed that has ended. They ask when the mirror's watches end.
 const RELIST_TTL: Duration = Duration::from_secs(10);
@@ -92,7 +92,7 @@ pub struct FeedRegistryOptions {
     /// How long a feed keeps running without subscribers.
     pub idle_timeout: Duration,
     /// The namespace in which feeds look for tick objects.
-    pub tick: Option<TickNamespace>,
+    pub(crate) tick: Option<TickNamespace>,
     /// The replicas that feeds compare with upstream.
     pub(crate) replicas: Option<Arc<dyn Replicas>>,
 }

@@ -23,9 +23,9 @@
 //! events from a replica's log, so that its watchers need not list again.
 
 mod backoff;
-pub mod local;
+pub(crate) mod local;
 mod metrics;
-pub mod passive;
+pub(crate) mod passive;
 mod rule;
 mod stream;
 mod task;
@@ -38,7 +38,6 @@ use weir_core::mirror::{MirrorFacts, MirrorSpec};
 use weir_proto::session::UnmirroredReason;
 
 pub use metrics::FollowMetrics;
-pub use stream::FollowError;
 pub use task::{FeedFollower, FollowerParts};
 
 /// The timeouts of a subscription.
@@ -59,13 +58,13 @@ pub struct FollowTimeouts {
 
 /// The state that a subscription publishes.
 #[derive(Debug, Default)]
-pub struct FollowerState {
+pub(crate) struct FollowerState {
     /// The mirror's spec, or the reason why it was refused.
-    pub spec: watch::Sender<Option<Result<Arc<MirrorSpec>, UnmirroredReason>>>,
+    pub(crate) spec: watch::Sender<Option<Result<Arc<MirrorSpec>, UnmirroredReason>>>,
     /// Details of upstream's responses that weir reproduces.
-    pub facts: watch::Sender<Option<Arc<MirrorFacts>>>,
+    pub(crate) facts: watch::Sender<Option<Arc<MirrorFacts>>>,
     /// Whether the node has ever held content.
-    pub has_content: watch::Sender<bool>,
+    pub(crate) has_content: watch::Sender<bool>,
 }
 
 impl Default for FollowTimeouts {

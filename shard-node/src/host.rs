@@ -6,9 +6,9 @@
 //!
 //! When a mirror's task exits, only that mirror stops. Only a panic stops the process.
 
-pub mod hosted;
+pub(crate) mod hosted;
 mod memory;
-pub mod metrics;
+pub(crate) mod metrics;
 mod replicas;
 mod starting;
 mod status;

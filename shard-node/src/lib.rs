@@ -16,34 +16,64 @@
 //!
 //! # Using this crate
 //!
-//! [`host::Host`] runs the mirrors of a node. A [`store::Store`] works alone, here as the first of four
-//! shards:
-//!
-//! ```no_run,standalone_crate
-//! # use weir_core::{SlotSet, WindowBounds};
-//! let store = weir_shard_node::store::Store::new(SlotSet::of_shard(0, 4), WindowBounds::per_shard(4));
-//! ```
+//! [`Host`] runs the mirrors of a node.
 
-pub mod assembly;
-pub mod feed;
-pub mod feed_registry;
-pub mod follower;
-pub mod host;
+mod assembly;
+mod feed;
+mod feed_registry;
+mod follower;
+mod host;
 mod list_growth;
-pub mod liveness;
-pub mod memory;
-pub mod mirror_status;
-pub mod peers;
+mod liveness;
+mod memory;
+mod mirror_status;
+mod peers;
 mod refusal;
-pub mod rpc;
-pub mod shard;
-pub mod store;
+mod rpc;
+mod shard;
+mod store;
 mod supervised;
 #[cfg(test)]
 mod testing;
-pub mod warm;
+mod warm;
+
+pub use assembly::Assembly;
+pub use feed::consistency::Comparison;
+pub use feed::discovery::DescribeError;
 pub use feed::freshness::differences::Differences;
+pub use feed::freshness::scope::{Detail, ScopeContent, ScopeEntry};
+pub use feed::freshness::tick::{TICK_NAME, TickNamespace};
 pub use feed::gap::Gap;
+pub use feed::handle::FeedHandle;
+pub use feed::metrics::FeedMetrics;
+pub use feed::request::{RequestError, get_as, get_json};
+pub use feed::ring::{
+    ResumePosition, Ring, RingBounds, RingPoll, SubscriberId, bytes_of, bytes_of_statement, statement_of,
+};
+pub use feed_registry::configured::{StartupRetries, mirrorable, version_to_load, warn_of_forbidden};
+pub use feed_registry::starting::{DiscoveryError, describe, preferred_version};
+pub use feed_registry::{FeedRegistry, FeedRegistryMetrics, FeedRegistryOptions, FeedRegistryParts};
+pub use follower::passive::{PassiveError, PassiveFollower, estimated_bytes};
+pub use follower::{FeedFollower, FollowMetrics, FollowTimeouts, FollowerParts};
+pub use host::{Host, HostMetrics, HostParts, HostedMirror, IDLE_TIMEOUT};
+pub use liveness::probe::UpstreamProbe;
+pub use liveness::{Content, Liveness, Observation};
+pub use memory::{
+    AbandonedMirrors, Footprint, MEMORY_CHECK_INTERVAL, MemoryHolder, MemoryLimiter, MemoryLimits,
+    MemoryMetrics, free_until,
+};
+pub use mirror_status::{LastContact, MirrorGauges, MirrorPhase, MirrorStatus};
+pub use peers::PeerNodes;
+pub use rpc::ShardService;
+pub use rpc::feed::FeedService;
+pub use rpc::liveness::LivenessService;
+pub use rpc::metrics::ShardServiceMetrics;
+pub use rpc::mirrors::ServedMirrors;
 pub use rpc::session::schedule::HEARTBEAT_INTERVAL;
-pub use supervised::usage::{MirrorUsage, UsageGuard};
+pub use shard::cell::{Outbox, OutboxNotify, ShardCell};
+pub use shard::{MirrorShard, Outgoing, SessionId};
+pub use store::StoreTime;
+pub use supervised::usage::UsageGuard;
 pub use supervised::{Running, Supervised};
+pub use warm::{Donor, copy_parts};
+pub use weir_proto::liveness::{FeedPhase, FeedReport};

@@ -14,9 +14,9 @@
 //! `/livez`, even with failed checks. An error that a load balancer makes itself is no response of the
 //! apiserver, and the first minute of an apiserver's start does not count either.
 
-pub mod probe;
+pub(crate) mod probe;
 mod rule;
 
 pub(crate) use rule::STALE_TIMEOUT;
 pub use rule::{Content, Liveness, Observation};
-pub use weir_proto::liveness::{FeedPhase, FeedReport};
+pub(crate) use weir_proto::liveness::FeedPhase;

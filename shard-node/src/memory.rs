@@ -50,7 +50,7 @@ use crate::shard::cell::ShardCell;
 use crate::store::{StoreStats, TREE_BYTES};
 
 /// The interval at which memory use is checked.
-pub const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+pub const MEMORY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often the limit is checked while a list is loading, which can take hundreds of megabytes in a second.
 const LOADING_CHECK_INTERVAL: Duration = Duration::from_millis(50);

@@ -93,7 +93,7 @@ enum Fetch {
 
 impl PeerNodes {
     /// Creates the view of the node whose address is `own_address`.
-    pub fn new(own_address: NodeAddress, members: Members, dialer: Dialer) -> Self {
+    pub(crate) fn new(own_address: NodeAddress, members: Members, dialer: Dialer) -> Self {
         Self {
             own_address,
             members,
@@ -112,23 +112,23 @@ impl PeerNodes {
     }
 
     /// The address of this node.
-    pub fn own_address(&self) -> &NodeAddress {
+    pub(crate) fn own_address(&self) -> &NodeAddress {
         &self.own_address
     }
 
     /// A receiver that is notified when the membership changes.
-    pub fn changed(&self) -> watch::Receiver<Arc<[NodeAddress]>> {
+    pub(crate) fn changed(&self) -> watch::Receiver<Arc<[NodeAddress]>> {
         self.members.addresses()
     }
 
     /// All members except this node.
-    pub fn others(&self) -> Vec<NodeAddress> {
+    pub(crate) fn others(&self) -> Vec<NodeAddress> {
         self.member_addresses().iter().filter(|address| **address != self.own_address).cloned().collect()
     }
 
     /// All nodes in order of preference as the feed of a mirror. If this node is not a member it comes last,
     /// because no other node would choose it.
-    pub fn feed_order(&self, mirror: &MirrorId) -> Vec<NodeAddress> {
+    pub(crate) fn feed_order(&self, mirror: &MirrorId) -> Vec<NodeAddress> {
         let members = self.member_addresses();
         let order = rendezvous::order(members.iter().map(NodeAddress::as_str), mirror);
         let find = |text: &str| members.iter().find(|address| address.as_str() == text).cloned();
@@ -140,28 +140,28 @@ impl PeerNodes {
     }
 
     /// Waits until the members' names have been resolved. Before that, a node would assume that it is alone.
-    pub async fn wait_for_members(&self) {
+    pub(crate) async fn wait_for_members(&self) {
         // An error means that the resolver has stopped, so no member will ever be known.
         let _ = self.members.addresses().wait_for(|addresses| !addresses.is_empty()).await;
     }
 
     /// Opens a dedicated connection to a node.
-    pub async fn dial(&self, address: &NodeAddress) -> Result<Channel, DialError> {
+    pub(crate) async fn dial(&self, address: &NodeAddress) -> Result<Channel, DialError> {
         self.dialer.connect(address.as_str()).await
     }
 
     /// Whether a node hangs: it has not responded for several rounds in which the others did.
-    pub fn is_hanging(&self, address: &NodeAddress) -> bool {
+    pub(crate) fn is_hanging(&self, address: &NodeAddress) -> bool {
         self.liveness.lock().is_hanging(address)
     }
 
     /// Whether the last poll of a node failed.
-    pub fn is_down(&self, address: &NodeAddress) -> bool {
+    pub(crate) fn is_down(&self, address: &NodeAddress) -> bool {
         self.liveness.lock().is_down(address)
     }
 
     /// The newest history of a mirror on the polled nodes and their highest frontier in it, as last reported.
-    pub fn newest_position(&self, mirror: &MirrorId) -> Option<(History, ResourceVersion)> {
+    pub(crate) fn newest_position(&self, mirror: &MirrorId) -> Option<(History, ResourceVersion)> {
         self.liveness.lock().newest_position(mirror)
     }
 
@@ -178,7 +178,7 @@ impl PeerNodes {
     }
 
     /// Requests a node's windows for the given mirrors, or for all of its mirrors if `mirrors` is empty.
-    pub async fn windows(
+    pub(crate) async fn windows(
         &self,
         address: &NodeAddress,
         mirrors: &[MirrorId],
@@ -190,7 +190,7 @@ impl PeerNodes {
     }
 
     /// Requests the windows of all other nodes concurrently, omitting nodes that fail or time out.
-    pub async fn all_windows(&self, mirrors: &[MirrorId]) -> Vec<(NodeAddress, Windows)> {
+    pub(crate) async fn all_windows(&self, mirrors: &[MirrorId]) -> Vec<(NodeAddress, Windows)> {
         let request = |address| async move {
             let windows = self.windows(&address, mirrors).await.ok()?;
             Some((address, windows))
@@ -200,7 +200,10 @@ impl PeerNodes {
     }
 
     /// A client for snapshots, logs and windows, on the shared connection to a node.
-    pub async fn shard_client(&self, address: &NodeAddress) -> Result<ShardClient<Channel>, DialError> {
+    pub(crate) async fn shard_client(
+        &self,
+        address: &NodeAddress,
+    ) -> Result<ShardClient<Channel>, DialError> {
         Ok(ShardClient::new(self.channel(address).await?).max_decoding_message_size(MAX_RESPONSE_BYTES))
     }
 
@@ -281,7 +284,7 @@ impl PeerNodes {
 
     /// Polls the other nodes to learn which of them hang, their frontiers, and whether their feeds work.
     /// Runs until dropped.
-    pub async fn run(&self) {
+    pub(crate) async fn run(&self) {
         let mut rounds = aligned_interval(POLL_INTERVAL);
         let mut not_before = Instant::now();
         let mut in_flight = FuturesUnordered::new();
@@ -367,6 +370,6 @@ impl PeerNodes {
 }
 
 /// A client for feed subscriptions on the given connection.
-pub fn feed_client(channel: Channel) -> FeedClient<Channel> {
+pub(crate) fn feed_client(channel: Channel) -> FeedClient<Channel> {
     FeedClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES)
 }

@@ -8,12 +8,12 @@
 mod access;
 mod batch;
 mod bulk;
-pub mod feed;
+pub(crate) mod feed;
 mod list;
-pub mod liveness;
+pub(crate) mod liveness;
 mod log;
-pub mod metrics;
-pub mod mirrors;
+pub(crate) mod metrics;
+pub(crate) mod mirrors;
 mod sender;
 pub(crate) mod session;
 mod snapshots;

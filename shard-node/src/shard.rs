@@ -4,7 +4,7 @@
 //! The caller must send a session's messages in the order returned. Reordering them would break the join of a
 //! replayed log with live events.
 
-pub mod cell;
+pub(crate) mod cell;
 mod registry;
 mod sessions;
 #[cfg(test)]
@@ -31,13 +31,13 @@ pub struct SessionId(pub u64);
 
 /// A summary of one session's registrations, for validating a request about one id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RegistrationSummary {
+pub(crate) struct RegistrationSummary {
     /// The number of registrations plus the number of names in them.
-    pub count: usize,
+    pub(crate) count: usize,
     /// Whether the id is registered.
-    pub has_id: bool,
+    pub(crate) has_id: bool,
     /// The next expected edit number, if the id is that of a name set.
-    pub next_edit: Option<NamesEdit>,
+    pub(crate) next_edit: Option<NamesEdit>,
 }
 
 /// A message and the session to send it to.
@@ -67,7 +67,7 @@ impl MirrorShard {
     }
 
     /// Builds the next part of an index that the interest needs; see [`Store::extend_index`].
-    pub fn extend_index(&mut self, interest: &Interest) {
+    pub(crate) fn extend_index(&mut self, interest: &Interest) {
         self.store.extend_index(interest);
     }
 
@@ -77,7 +77,7 @@ impl MirrorShard {
     }
 
     /// Summarizes a session's registrations and looks up `id` among them.
-    pub fn registered(&self, session: SessionId, id: OpenId) -> RegistrationSummary {
+    pub(crate) fn registered(&self, session: SessionId, id: OpenId) -> RegistrationSummary {
         let next_edit = self.registry.next_edit(session, id);
         RegistrationSummary { next_edit, ..self.sessions.registered(session, id) }
     }
@@ -109,7 +109,7 @@ impl MirrorShard {
     }
 
     /// Records which apiserver release serialized the stored objects.
-    pub fn set_writer(&mut self, writer: ContentRelease) {
+    pub(crate) fn set_writer(&mut self, writer: ContentRelease) {
         self.store.set_writer(writer);
     }
 
@@ -151,7 +151,12 @@ impl MirrorShard {
     }
 
     /// Drops the oldest events that are at least `min_age` old; see [`Store::cut`].
-    pub fn evict_events(&mut self, min_age: Duration, now: StoreTime, max_events: usize) -> EvictedEvents {
+    pub(crate) fn evict_events(
+        &mut self,
+        min_age: Duration,
+        now: StoreTime,
+        max_events: usize,
+    ) -> EvictedEvents {
         self.store.evict_events(min_age, now, max_events)
     }
 

@@ -70,11 +70,11 @@ struct StoreContent {
 
 /// An applied change with the previous version, for matching against interests.
 #[derive(Clone, Debug)]
-pub struct AppliedChange {
+pub(crate) struct AppliedChange {
     /// The previous version, which has the same uid.
-    pub previous: Option<Arc<Object>>,
+    pub(crate) previous: Option<Arc<Object>>,
     /// The change.
-    pub change: Change,
+    pub(crate) change: Change,
 }
 
 /// The size of a store's content. Bytes are accounted as in [`Object::size`].
@@ -83,27 +83,27 @@ pub struct StoreStats {
     /// Objects that exist now.
     pub live_objects: usize,
     /// Their bytes.
-    pub live_bytes: usize,
+    pub(crate) live_bytes: usize,
     /// Events in the log.
     pub log_events: usize,
     /// Bytes that only the log keeps.
     pub log_bytes: usize,
     /// Bytes of the field and label indexes.
-    pub index_bytes: usize,
+    pub(crate) index_bytes: usize,
 }
 
 /// The result of [`Store::evict_events`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct EvictedEvents {
+pub(crate) struct EvictedEvents {
     /// The number of events dropped.
-    pub events: usize,
+    pub(crate) events: usize,
     /// The bytes freed.
-    pub bytes: usize,
+    pub(crate) bytes: usize,
 }
 
 /// The result of applying a list chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ListOutcome {
+pub(crate) enum ListOutcome {
     /// The chunk was staged; more are expected.
     Staged,
     /// The list has replaced the store's content; floor and frontier are its revision.
@@ -114,7 +114,7 @@ pub enum ListOutcome {
 
 impl Store {
     /// An empty store for these slots.
-    pub fn new(slots: SlotSet, bounds: WindowBounds) -> Self {
+    pub(crate) fn new(slots: SlotSet, bounds: WindowBounds) -> Self {
         Self {
             slots,
             bounds,
@@ -137,12 +137,12 @@ impl Store {
     }
 
     /// The source of the newest statement.
-    pub fn source(&self) -> Option<SourceId> {
+    pub(crate) fn source(&self) -> Option<SourceId> {
         self.content.as_ref().map(|content| content.source)
     }
 
     /// The highest frontier that this store has ever had, across all lists and histories.
-    pub fn highest(&self) -> ResourceVersion {
+    pub(crate) fn highest(&self) -> ResourceVersion {
         self.highest
     }
 
@@ -158,7 +158,11 @@ impl Store {
 
     /// Applies a statement. Returns the changes that were new, or the gap between the frontier and the
     /// statement. Its objects must be in the store's slots.
-    pub fn apply(&mut self, statement: Statement<Change>, now: StoreTime) -> Result<Vec<AppliedChange>, Gap> {
+    pub(crate) fn apply(
+        &mut self,
+        statement: Statement<Change>,
+        now: StoreTime,
+    ) -> Result<Vec<AppliedChange>, Gap> {
         let Some(content) = &mut self.content else {
             return Err(Gap { position: ResourceVersion::ZERO, after: statement.after() });
         };
@@ -175,7 +179,7 @@ impl Store {
 
     /// Stages a list chunk. With the last chunk the list is installed atomically, if the store is empty or
     /// the list is newer, and the log restarts at its revision. Its objects must be in the store's slots.
-    pub fn list(&mut self, chunk: ListChunk) -> ListOutcome {
+    pub(crate) fn list(&mut self, chunk: ListChunk) -> ListOutcome {
         let at = chunk.at;
         if self.content.as_ref().is_some_and(|content| at <= content.progress.position()) {
             return ListOutcome::Ignored;
@@ -198,17 +202,17 @@ impl Store {
     }
 
     /// The apiserver release that serialized the stored objects.
-    pub fn writer(&self) -> ContentRelease {
+    pub(crate) fn writer(&self) -> ContentRelease {
         self.writer
     }
 
     /// Records which apiserver release serialized the stored objects.
-    pub fn set_writer(&mut self, writer: ContentRelease) {
+    pub(crate) fn set_writer(&mut self, writer: ContentRelease) {
         self.writer = writer;
     }
 
     /// Drops all content and switches to another history.
-    pub fn clear(&mut self, history: History) {
+    pub(crate) fn clear(&mut self, history: History) {
         self.history = history;
         self.writer = ContentRelease::Unknown;
         self.content = None;
@@ -222,7 +226,7 @@ impl Store {
     }
 
     /// Drops the events that have aged out of the window, for periods in which no event does so.
-    pub fn trim(&mut self, now: StoreTime) {
+    pub(crate) fn trim(&mut self, now: StoreTime) {
         if let Some(content) = &mut self.content {
             content.trim(&self.bounds, now);
         }
@@ -230,7 +234,12 @@ impl Store {
 
     /// Drops up to `max_events` of the oldest events that are at least `min_age` old, regardless of the
     /// window's bounds.
-    pub fn evict_events(&mut self, min_age: Duration, now: StoreTime, max_events: usize) -> EvictedEvents {
+    pub(crate) fn evict_events(
+        &mut self,
+        min_age: Duration,
+        now: StoreTime,
+        max_events: usize,
+    ) -> EvictedEvents {
         let Some(content) = &mut self.content else { return EvictedEvents::default() };
         let bytes_before = content.log.bytes();
         let mut events = 0;

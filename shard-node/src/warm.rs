@@ -30,7 +30,7 @@ use weir_proto::read::Windows;
 use self::copy::DonorClient;
 use crate::peers::PeerNodes;
 use crate::shard::cell::{ShardCell, StoreStatus};
-pub use copy::CopyError;
+pub(crate) use copy::CopyError;
 
 /// A replica that has content.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,7 +47,7 @@ pub struct Donor {
 
 /// Finds the replicas of these slots that have content for a mirror, ordered by newest history and then
 /// highest frontier.
-pub async fn donors(nodes: &PeerNodes, mirror: &MirrorId, slots: &SlotSet) -> Vec<Donor> {
+pub(crate) async fn donors(nodes: &PeerNodes, mirror: &MirrorId, slots: &SlotSet) -> Vec<Donor> {
     donors_among(&nodes.all_windows(std::slice::from_ref(mirror)).await, mirror, slots)
 }
 
@@ -69,7 +69,7 @@ pub(crate) fn donors_among(
 }
 
 /// Donors of one history and serialization, each with the slots to copy from it. Together they hold a shard.
-pub type Parts = Vec<(Donor, SlotSet)>;
+pub(crate) type Parts = Vec<(Donor, SlotSet)>;
 
 /// Finds the ways to copy these slots, best first: each replica, or else several nodes together.
 pub(crate) async fn find_parts(nodes: &PeerNodes, mirror: &MirrorId, slots: SlotSet) -> Vec<Parts> {
@@ -148,7 +148,7 @@ pub(crate) async fn copy_newest(
 }
 
 /// Catches a node up from the first replica whose log covers the node's frontier. Returns false if none does.
-pub async fn catch_up(
+pub(crate) async fn catch_up(
     nodes: &PeerNodes,
     donors: &[Donor],
     spec: &MirrorSpec,

@@ -23,7 +23,7 @@ pub enum Scope {
 
 /// Whether a resource is built in or custom, which determines its JSON serialization.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Origin {
+pub(crate) enum Origin {
     /// Built in: keys are in Go struct order, and list items omit `kind` and `apiVersion`.
     BuiltIn,
     /// Defined by a CustomResourceDefinition: keys are sorted, list items are complete, and lists always have
@@ -33,7 +33,7 @@ pub enum Origin {
 
 /// Whether instances keep a watch cache for a resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Caching {
+pub(crate) enum Caching {
     /// Watch cache enabled: watches get bookmarks, history begins when the instance starts, and
     /// `resourceVersion=0` is served from the cache.
     Cached,
@@ -49,19 +49,19 @@ pub struct ResourceInfo {
     /// The kind of its objects.
     pub kind: String,
     /// Short names, for discovery.
-    pub short: Vec<String>,
+    pub(crate) short: Vec<String>,
     /// Namespaced or not.
-    pub scope: Scope,
+    pub(crate) scope: Scope,
     /// Built-in or custom.
-    pub origin: Origin,
+    pub(crate) origin: Origin,
     /// With a watch cache or without.
-    pub caching: Caching,
+    pub(crate) caching: Caching,
     /// JSON that follows the metadata in a bookmark's object: a comma and more members, or empty.
-    pub bookmark_tail: String,
+    pub(crate) bookmark_tail: String,
     /// Selectable fields besides name and namespace, as dotted paths (custom resources only).
     pub selectable: Vec<String>,
     /// Text of the `Warning` header on responses for this resource.
-    pub deprecation: Option<String>,
+    pub(crate) deprecation: Option<String>,
 }
 
 /// The resources of one cluster.
@@ -93,12 +93,12 @@ impl ResourceInfo {
     }
 
     /// The kind of its lists.
-    pub fn list_kind(&self) -> String {
+    pub(crate) fn list_kind(&self) -> String {
         format!("{}List", self.kind)
     }
 
     /// Whether the resource is namespaced.
-    pub fn is_namespaced(&self) -> bool {
+    pub(crate) fn is_namespaced(&self) -> bool {
         self.scope == Scope::Namespaced
     }
 
@@ -108,7 +108,7 @@ impl ResourceInfo {
     }
 
     /// Whether instances keep a watch cache of it.
-    pub fn is_cached(&self) -> bool {
+    pub(crate) fn is_cached(&self) -> bool {
         self.caching == Caching::Cached
     }
 }
@@ -121,12 +121,12 @@ impl fmt::Display for ResourceInfo {
 
 impl Catalog {
     /// The built-in resources.
-    pub fn built_in() -> Self {
+    pub(crate) fn built_in() -> Self {
         Self { resources: BUILT_IN.iter().map(BuiltIn::info).collect(), unserved: BTreeSet::new() }
     }
 
     /// Adds a resource, or returns the existing one with the same group and plural name.
-    pub fn add(&mut self, info: ResourceInfo) -> ResourceId {
+    pub(crate) fn add(&mut self, info: ResourceInfo) -> ResourceId {
         self.find(&info.gvr.group_resource()).unwrap_or_else(|| {
             self.resources.push(info);
             ResourceId(self.resources.len() - 1)
@@ -134,7 +134,7 @@ impl Catalog {
     }
 
     /// The resource of that group and plural name.
-    pub fn find(&self, name: &GroupResource) -> Option<ResourceId> {
+    pub(crate) fn find(&self, name: &GroupResource) -> Option<ResourceId> {
         self.position(|gvr| gvr.group == name.group && gvr.resource == name.resource)
     }
 
@@ -144,7 +144,7 @@ impl Catalog {
     }
 
     /// Stops or resumes serving a resource.
-    pub fn set_served(&mut self, id: ResourceId, is_served: bool) {
+    pub(crate) fn set_served(&mut self, id: ResourceId, is_served: bool) {
         if is_served {
             self.unserved.remove(&id);
         } else {
@@ -158,18 +158,18 @@ impl Catalog {
     }
 
     /// All resources that are served, in the order of their ids.
-    pub fn all(&self) -> impl Iterator<Item = (ResourceId, &ResourceInfo)> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = (ResourceId, &ResourceInfo)> {
         let all = self.resources.iter().enumerate().map(|(index, info)| (ResourceId(index), info));
         all.filter(|(id, _)| !self.unserved.contains(id))
     }
 
     /// Number of resources, including those not being served.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.resources.len()
     }
 
     /// Whether the catalog is empty.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.resources.is_empty()
     }
 

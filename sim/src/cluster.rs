@@ -156,7 +156,7 @@ impl Cluster {
     ///
     /// # Panics
     /// When there is no such instance.
-    pub fn instance(&self, id: InstanceId) -> &Instance {
+    pub(crate) fn instance(&self, id: InstanceId) -> &Instance {
         &self.instances[id.0]
     }
 
@@ -201,7 +201,7 @@ impl Cluster {
     /// # Errors
     ///
     /// 404 for a missing object, 504 for a revision that the instance has not reached.
-    pub fn get_object(
+    pub(crate) fn get_object(
         &mut self,
         id: InstanceId,
         resource: ResourceId,

@@ -214,7 +214,7 @@ impl Rules {
 
 impl FaultPlan {
     /// Creates a plan from faults and the event counts at which they are due.
-    pub fn new(faults: impl IntoIterator<Item = (u64, Fault)>) -> Self {
+    pub(crate) fn new(faults: impl IntoIterator<Item = (u64, Fault)>) -> Self {
         let mut due: Vec<_> = faults.into_iter().collect();
         due.sort_by_key(|(at, _)| *at);
         Self { due: due.into() }
@@ -236,12 +236,12 @@ impl FaultPlan {
     }
 
     /// Number of pending faults.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.due.len()
     }
 
     /// Whether no fault is pending.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.due.is_empty()
     }
 }

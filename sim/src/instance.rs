@@ -25,7 +25,7 @@ pub enum InstanceLag {
 
 /// How a watch ends early.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum StreamEnd {
+pub(crate) enum StreamEnd {
     /// Cleanly, as at its timeout.
     Clean,
     /// With a transport error.
@@ -34,7 +34,7 @@ pub enum StreamEnd {
 
 /// State of one instance. A restart resets its caches but keeps its pace and release.
 #[derive(Debug, Clone)]
-pub struct Instance {
+pub(crate) struct Instance {
     applied: ResourceVersion,
     started: ResourceVersion,
     notified: ResourceVersion,
@@ -67,27 +67,27 @@ impl Instance {
     }
 
     /// The revision up to which it has read the log.
-    pub fn applied(&self) -> ResourceVersion {
+    pub(crate) fn applied(&self) -> ResourceVersion {
         self.applied
     }
 
     /// The revision at which its watch caches were initialized.
-    pub fn started(&self) -> ResourceVersion {
+    pub(crate) fn started(&self) -> ResourceVersion {
         self.started
     }
 
     /// How it follows the log.
-    pub fn pace(&self) -> InstanceLag {
+    pub(crate) fn pace(&self) -> InstanceLag {
         self.pace
     }
 
     /// The Kubernetes release that it simulates.
-    pub fn release(&self) -> Release {
+    pub(crate) fn release(&self) -> Release {
         self.release
     }
 
     /// The revision that its watch cache reports for a resource.
-    pub fn cache_revision(&self, log: &Log, resource: ResourceId) -> ResourceVersion {
+    pub(crate) fn cache_revision(&self, log: &Log, resource: ResourceId) -> ResourceVersion {
         let notified =
             self.notified_by_resource.get(&resource).copied().unwrap_or(self.notified).max(self.notified);
         log.newest(resource, notified, self.applied).unwrap_or(notified)
@@ -95,7 +95,7 @@ impl Instance {
 
     /// The lowest revision after which its watch history of a resource is complete, given `capacity` events
     /// per resource.
-    pub fn floor(&self, log: &Log, resource: ResourceId, capacity: usize) -> ResourceVersion {
+    pub(crate) fn floor(&self, log: &Log, resource: ResourceId, capacity: usize) -> ResourceVersion {
         let raised = self.floors.get(&resource).copied().unwrap_or(ResourceVersion::ZERO);
         let base = self.started.max(raised).max(log.first_kept());
         let overwritten = log.events(resource, base, self.applied).rev().nth(capacity);
@@ -103,17 +103,17 @@ impl Instance {
     }
 
     /// The watch epoch of a resource. A watch ends when the epoch changes from the one in which it opened.
-    pub fn epoch_of(&self, resource: ResourceId) -> u64 {
+    pub(crate) fn epoch_of(&self, resource: ResourceId) -> u64 {
         self.epoch + self.ends.get(&resource).copied().unwrap_or(0)
     }
 
     /// How the most recently terminated watches ended.
-    pub fn last_end(&self) -> StreamEnd {
+    pub(crate) fn last_end(&self) -> StreamEnd {
         self.last_end
     }
 
     /// Whether an injected fault drops the event at `rv` from its watches.
-    pub fn has_lost(&self, rv: ResourceVersion) -> bool {
+    pub(crate) fn has_lost(&self, rv: ResourceVersion) -> bool {
         self.lost.contains(&rv)
     }
 

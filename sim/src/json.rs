@@ -36,12 +36,12 @@ impl Node {
     }
 
     /// An empty object.
-    pub fn object() -> Self {
+    pub(crate) fn object() -> Self {
         Self::Object(Vec::new())
     }
 
     /// The value of a key, if this is an object that has it.
-    pub fn get(&self, key: &str) -> Option<&Self> {
+    pub(crate) fn get(&self, key: &str) -> Option<&Self> {
         match self {
             Self::Object(pairs) => pairs.iter().find(|(k, _)| k == key).map(|(_, v)| v),
             Self::Null | Self::Bool(_) | Self::Number(_) | Self::String(_) | Self::Array(_) => None,
@@ -49,17 +49,17 @@ impl Node {
     }
 
     /// The value at a path of keys.
-    pub fn at(&self, path: &[&str]) -> Option<&Self> {
+    pub(crate) fn at(&self, path: &[&str]) -> Option<&Self> {
         path.iter().try_fold(self, |node, key| node.get(key))
     }
 
     /// The string at a path of keys, if there is one.
-    pub fn text_at(&self, path: &[&str]) -> Option<&str> {
+    pub(crate) fn text_at(&self, path: &[&str]) -> Option<&str> {
         self.at(path).and_then(Self::as_text)
     }
 
     /// This value as a string.
-    pub fn as_text(&self) -> Option<&str> {
+    pub(crate) fn as_text(&self) -> Option<&str> {
         match self {
             Self::String(text) => Some(text),
             Self::Null | Self::Bool(_) | Self::Number(_) | Self::Array(_) | Self::Object(_) => None,
@@ -67,7 +67,7 @@ impl Node {
     }
 
     /// The pairs of an object; none for any other value.
-    pub fn pairs(&self) -> &[(String, Self)] {
+    pub(crate) fn pairs(&self) -> &[(String, Self)] {
         match self {
             Self::Object(pairs) => pairs,
             Self::Null | Self::Bool(_) | Self::Number(_) | Self::String(_) | Self::Array(_) => &[],
@@ -75,7 +75,7 @@ impl Node {
     }
 
     /// The elements of an array; none for any other value.
-    pub fn elements(&self) -> &[Self] {
+    pub(crate) fn elements(&self) -> &[Self] {
         match self {
             Self::Array(elements) => elements,
             Self::Null | Self::Bool(_) | Self::Number(_) | Self::String(_) | Self::Object(_) => &[],
@@ -83,7 +83,7 @@ impl Node {
     }
 
     /// Sets a key, appending it if it is new. A non-object value is first replaced by an empty object.
-    pub fn set(&mut self, key: &str, value: Self) {
+    pub(crate) fn set(&mut self, key: &str, value: Self) {
         let pairs = self.as_object();
         match pairs.iter_mut().find(|(k, _)| k == key) {
             Some(pair) => pair.1 = value,
@@ -92,14 +92,14 @@ impl Node {
     }
 
     /// Removes a key and returns its value.
-    pub fn remove(&mut self, key: &str) -> Option<Self> {
+    pub(crate) fn remove(&mut self, key: &str) -> Option<Self> {
         let Self::Object(pairs) = self else { return None };
         let index = pairs.iter().position(|(k, _)| k == key)?;
         Some(pairs.remove(index).1)
     }
 
     /// Returns the value of a key for modification, inserting an empty object if it is missing.
-    pub fn entry(&mut self, key: &str) -> &mut Self {
+    pub(crate) fn entry(&mut self, key: &str) -> &mut Self {
         let pairs = self.as_object();
         let index = pairs.iter().position(|(k, _)| k == key).unwrap_or_else(|| {
             pairs.push((key.to_owned(), Self::object()));
@@ -109,7 +109,7 @@ impl Node {
     }
 
     /// Sorts object keys recursively.
-    pub fn sort_deep(&mut self) {
+    pub(crate) fn sort_deep(&mut self) {
         match self {
             Self::Object(pairs) => {
                 pairs.sort_by(|a, b| a.0.cmp(&b.0));
@@ -121,7 +121,7 @@ impl Node {
     }
 
     /// Moves `keys` to the front, in the given order. Other keys keep their relative order.
-    pub fn order_first(&mut self, keys: &[&str]) {
+    pub(crate) fn order_first(&mut self, keys: &[&str]) {
         let rank = |key: &str| keys.iter().position(|k| *k == key).unwrap_or(keys.len());
         if let Self::Object(pairs) = self {
             pairs.sort_by_key(|(key, _)| rank(key));
@@ -129,7 +129,7 @@ impl Node {
     }
 
     /// Applies a JSON merge patch (RFC 7386).
-    pub fn merge(&mut self, patch: &Self) {
+    pub(crate) fn merge(&mut self, patch: &Self) {
         let Self::Object(changes) = patch else {
             self.clone_from(patch);
             return;
@@ -145,14 +145,14 @@ impl Node {
     }
 
     /// The compact text, escaped as Go escapes it.
-    pub fn to_text(&self) -> String {
+    pub(crate) fn to_text(&self) -> String {
         let mut out = String::with_capacity(256);
         self.write(&mut out, None);
         out
     }
 
     /// The text indented by two spaces, as Go indents it; no newline at the end.
-    pub fn to_pretty(&self) -> String {
+    pub(crate) fn to_pretty(&self) -> String {
         let mut out = String::with_capacity(512);
         self.write(&mut out, Some(0));
         out

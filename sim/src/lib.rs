@@ -42,22 +42,22 @@ mod users;
 mod watch;
 mod write;
 
-pub use catalog::{Caching, Catalog, Origin, ResourceId, ResourceInfo, Scope};
+pub use catalog::{Catalog, ResourceId, ResourceInfo, Scope};
 pub use churn::{AWKWARD_NAMES, Churn, ChurnHandle, ChurnShape, gauges};
 pub use cluster::{Cluster, ClusterConfig, Record};
 pub use fault::{
     Effect, Fault, FaultPlan, Frozen, InstanceId, LogDisruption, PlanShape, RequestFilter, Rule,
 };
 pub use http::{Handle, Listen};
-pub use instance::{Instance, InstanceLag, StreamEnd};
+pub use instance::InstanceLag;
 pub use json::{Node, object};
-pub use log::{EventType, History, Log, LogEvent};
+pub use log::{EventType, Log, LogEvent};
 pub use object::{Object, StoreKey};
-pub use read::{AnyState, ListQuery, ListVersion, NextPage, Page, Step, WaitState};
+pub use read::{AnyState, ListQuery, ListVersion, Page, Step, WaitState};
 pub use release::Release;
 pub use seed::Seed;
 pub use selection::Selection;
 pub use sim::{InstanceHandle, RequestLine, Sim, SimConfig, Timing};
-pub use users::{Attributes, PolicyRule, ResourceAttributes, User, Users};
+pub use users::{PolicyRule, User, Users};
 pub use watch::{Bookmarks, EndMark, Watch, WatchFrom, WatchItem, WatchQuery, WatchState};
 pub use write::{Op, Preconditions, WriteOutcome};

@@ -15,7 +15,7 @@ use crate::object::{Object, StoreKey};
 
 /// Generation of the log, incremented by each restore. Revisions of different histories are not comparable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct History(pub u32);
+pub(crate) struct History(pub u32);
 
 /// The type of a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub enum EventType {
 #[derive(Debug, Clone)]
 pub struct LogEvent {
     /// The log generation in which it was written.
-    pub history: History,
+    pub(crate) history: History,
     /// Its revision.
     pub rv: ResourceVersion,
     /// The resource.
@@ -42,7 +42,7 @@ pub struct LogEvent {
     /// The new object; for a deletion, its last state with the deletion's revision.
     pub object: Arc<Object>,
     /// The previous state, if any.
-    pub previous: Option<Arc<Object>>,
+    pub(crate) previous: Option<Arc<Object>>,
 }
 
 /// Versioned state of all resources.
@@ -82,14 +82,14 @@ impl LogEvent {
 
 impl Log {
     /// An empty log at revision `head`.
-    pub fn starting_at(head: ResourceVersion) -> Self {
+    pub(crate) fn starting_at(head: ResourceVersion) -> Self {
         let compacted = ResourceVersion::ZERO;
         let dropped = ResourceVersion::ZERO;
         Self { history: History(0), head, compacted, dropped, tables: Vec::new() }
     }
 
     /// The current generation.
-    pub fn history(&self) -> History {
+    pub(crate) fn history(&self) -> History {
         self.history
     }
 
@@ -99,12 +99,17 @@ impl Log {
     }
 
     /// The lowest revision that may still be read exactly.
-    pub fn compacted(&self) -> ResourceVersion {
+    pub(crate) fn compacted(&self) -> ResourceVersion {
         self.compacted
     }
 
     /// The object of a key as it was at a revision.
-    pub fn get(&self, resource: ResourceId, key: &StoreKey, at: ResourceVersion) -> Option<&Arc<Object>> {
+    pub(crate) fn get(
+        &self,
+        resource: ResourceId,
+        key: &StoreKey,
+        at: ResourceVersion,
+    ) -> Option<&Arc<Object>> {
         self.table(resource)?.versions.get(key).and_then(|versions| Version::of(versions, at))
     }
 
@@ -125,7 +130,7 @@ impl Log {
     }
 
     /// The events of a collection in `(after, to]`, in order.
-    pub fn events(
+    pub(crate) fn events(
         &self,
         resource: ResourceId,
         after: ResourceVersion,
@@ -139,7 +144,7 @@ impl Log {
     }
 
     /// The revision of the newest event of a collection in `(after, to]`.
-    pub fn newest(
+    pub(crate) fn newest(
         &self,
         resource: ResourceId,
         after: ResourceVersion,
@@ -149,12 +154,12 @@ impl Log {
     }
 
     /// The lowest revision after which all events are still kept.
-    pub fn first_kept(&self) -> ResourceVersion {
+    pub(crate) fn first_kept(&self) -> ResourceVersion {
         self.dropped
     }
 
     /// Appends a change at the next revision, which `object` must already carry, and returns its event.
-    pub fn append(&mut self, resource: ResourceId, event: EventType, object: Object) -> Arc<LogEvent> {
+    pub(crate) fn append(&mut self, resource: ResourceId, event: EventType, object: Object) -> Arc<LogEvent> {
         let rv = self.head.next();
         debug_assert_eq!(object.rv(), rv, "an object is written under its own revision");
         let history = self.history;
@@ -171,7 +176,7 @@ impl Log {
     }
 
     /// Makes revisions below `at` unreadable, but keeps the versions visible at `needed` and later.
-    pub fn compact(&mut self, at: ResourceVersion, needed: ResourceVersion) {
+    pub(crate) fn compact(&mut self, at: ResourceVersion, needed: ResourceVersion) {
         self.compacted = self.compacted.max(at.min(self.head));
         let keep_from = self.compacted.min(needed);
         for table in &mut self.tables {
@@ -180,7 +185,7 @@ impl Log {
     }
 
     /// Drops events at or below `up_to`. No instance can then serve a watch from an earlier revision.
-    pub fn drop_events(&mut self, up_to: ResourceVersion) {
+    pub(crate) fn drop_events(&mut self, up_to: ResourceVersion) {
         self.dropped = self.dropped.max(up_to.min(self.head));
         for table in &mut self.tables {
             let count = table.events.partition_point(|event| event.rv <= up_to);
@@ -189,13 +194,13 @@ impl Log {
     }
 
     /// Replaces the log with `backup` and starts a new history.
-    pub fn restore(&mut self, backup: &Self) {
+    pub(crate) fn restore(&mut self, backup: &Self) {
         let history = History(self.history.0 + 1);
         *self = Self { history, ..backup.clone() };
     }
 
     /// Applies `change` to every retained object version of a resource, keeping the revisions.
-    pub fn rewrite(&mut self, resource: ResourceId, change: impl Fn(&Object) -> Option<Object>) {
+    pub(crate) fn rewrite(&mut self, resource: ResourceId, change: impl Fn(&Object) -> Option<Object>) {
         let versions = self.table_mut(resource).versions.values_mut().flatten();
         for object in versions.filter_map(|version| version.object.as_mut()) {
             if let Some(changed) = change(object) {

@@ -88,7 +88,7 @@ impl fmt::Display for StoreKey {
 impl Object {
     /// Builds an object from a tree whose metadata has name, UID, resourceVersion and, if namespaced, a
     /// namespace. Orders the keys as kube-apiserver does for the resource.
-    pub fn from_tree(info: &ResourceInfo, mut tree: Node) -> Self {
+    pub(crate) fn from_tree(info: &ResourceInfo, mut tree: Node) -> Self {
         order(info, &mut tree);
         let text = |key| tree.text_at(&["metadata", key]).unwrap_or_default();
         let namespace = info.is_namespaced().then(|| text("namespace"));
@@ -127,7 +127,7 @@ impl Object {
     }
 
     /// Its bytes as a list item, in two parts to concatenate. Built-in kinds omit `kind` and `apiVersion`.
-    pub fn item(&self) -> [&[u8]; 2] {
+    pub(crate) fn item(&self) -> [&[u8]; 2] {
         match self.item.start {
             0 => [b"", &self.bytes],
             start => [b"{", &self.bytes[start..]],
@@ -135,12 +135,12 @@ impl Object {
     }
 
     /// Its labels.
-    pub fn labels(&self) -> &BTreeMap<String, String> {
+    pub(crate) fn labels(&self) -> &BTreeMap<String, String> {
         &self.labels
     }
 
     /// The value of a field selector's label; `None` where the kind does not set it.
-    pub fn field(&self, label: &str) -> Option<&str> {
+    pub(crate) fn field(&self, label: &str) -> Option<&str> {
         match label {
             "metadata.name" => return Some(self.key.name()),
             "metadata.namespace" => return Some(self.key.namespace()),
@@ -154,20 +154,20 @@ impl Object {
     }
 
     /// Its bytes as a tree.
-    pub fn tree(&self) -> Node {
+    pub(crate) fn tree(&self) -> Node {
         Node::parse(&self.bytes).expect("the bytes of an object were written from a tree")
     }
 
     /// The same content under another resourceVersion, as DELETED events show it.
     #[must_use]
-    pub fn at(&self, info: &ResourceInfo, rv: ResourceVersion) -> Self {
+    pub(crate) fn at(&self, info: &ResourceInfo, rv: ResourceVersion) -> Self {
         let mut tree = self.tree();
         tree.entry("metadata").set("resourceVersion", Node::from(rv.to_string()));
         Self::from_tree(info, tree)
     }
 
     /// The object as `PartialObjectMetadata`. The metadata is in struct order, even for custom kinds.
-    pub fn metadata_only(&self) -> Node {
+    pub(crate) fn metadata_only(&self) -> Node {
         let mut metadata = self.tree().remove("metadata").unwrap_or_else(Node::object);
         metadata.order_first(&METADATA_ORDER);
         object([

@@ -83,11 +83,11 @@ pub struct ListQuery {
 
 /// Where the next page begins.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NextPage {
+pub(crate) struct NextPage {
     /// The continue token.
-    pub token: ContinueToken,
+    pub(crate) token: ContinueToken,
     /// The token's key encoding: the watch cache adds a leading slash, the log does not.
-    pub spelling: KeySpelling,
+    pub(crate) spelling: KeySpelling,
 }
 
 /// One page of a list.
@@ -98,11 +98,11 @@ pub struct Page {
     /// The revision of the list.
     pub rv: ResourceVersion,
     /// Set when there may be more.
-    pub next: Option<NextPage>,
+    pub(crate) next: Option<NextPage>,
     /// The `remainingItemCount`, if reported.
-    pub remaining: Option<u64>,
+    pub(crate) remaining: Option<u64>,
     /// Whether to add an unknown field to the list's metadata (an injected fault).
-    pub has_unknown_fields: bool,
+    pub(crate) has_unknown_fields: bool,
 }
 
 /// An instance and its log, borrowed for one read.

@@ -8,9 +8,9 @@ use crate::object::Object;
 #[derive(Debug, Clone)]
 pub struct Selection {
     /// The label selector.
-    pub labels: LabelSelector,
+    pub(crate) labels: LabelSelector,
     /// The field selector.
-    pub fields: FieldSelector,
+    pub(crate) fields: FieldSelector,
 }
 
 impl Selection {
@@ -20,7 +20,7 @@ impl Selection {
     }
 
     /// Whether an object matches both selectors.
-    pub fn matches(&self, object: &Object) -> bool {
+    pub(crate) fn matches(&self, object: &Object) -> bool {
         let has_labels = self.labels.matches(|key| object.labels().get(key).map(String::as_str));
         has_labels
             && self.fields.requirements().iter().all(|term| {
@@ -30,7 +30,7 @@ impl Selection {
     }
 
     /// Whether both selectors are empty.
-    pub fn is_everything(&self) -> bool {
+    pub(crate) fn is_everything(&self) -> bool {
         self.labels.is_everything() && self.fields.is_everything()
     }
 }

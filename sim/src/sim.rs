@@ -42,9 +42,9 @@ pub struct Timing {
     /// How long before its timeout a watch gets its last bookmark.
     pub last_bookmark: Duration,
     /// Delay of the first periodic bookmark on a watch with an initial-events-end bookmark.
-    pub first_bookmark: Duration,
+    pub(crate) first_bookmark: Duration,
     /// Timeout of a watch without `timeoutSeconds`.
-    pub watch_timeout: Duration,
+    pub(crate) watch_timeout: Duration,
 }
 
 /// A request log entry, with the fields that an audit log would record.
@@ -235,7 +235,7 @@ impl Sim {
 
 impl InstanceHandle {
     /// The instance's index.
-    pub fn id(&self) -> InstanceId {
+    pub(crate) fn id(&self) -> InstanceId {
         self.id
     }
 

@@ -51,7 +51,7 @@ pub struct Users {
 
 /// Authorization attributes of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Attributes {
+pub(crate) enum Attributes {
     /// A resource request.
     Resource(ResourceAttributes),
     /// A non-resource request.
@@ -65,21 +65,21 @@ pub enum Attributes {
 
 /// Authorization attributes of a resource request. Unset attributes are empty strings.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ResourceAttributes {
+pub(crate) struct ResourceAttributes {
     /// The verb.
-    pub verb: String,
+    pub(crate) verb: String,
     /// The API group.
-    pub group: String,
+    pub(crate) group: String,
     /// The plural.
-    pub resource: String,
+    pub(crate) resource: String,
     /// The subresource.
-    pub subresource: String,
+    pub(crate) subresource: String,
     /// The namespace.
-    pub namespace: String,
+    pub(crate) namespace: String,
     /// The object's name.
-    pub name: String,
+    pub(crate) name: String,
     /// The field selector's terms, for verbs whose authorization may depend on them.
-    pub fields: Vec<String>,
+    pub(crate) fields: Vec<String>,
 }
 
 impl User {
@@ -129,7 +129,7 @@ impl User {
     }
 
     /// Whether this user is authorized for `attributes`.
-    pub fn is_allowed(&self, attributes: &Attributes) -> bool {
+    pub(crate) fn is_allowed(&self, attributes: &Attributes) -> bool {
         if self.is_master() {
             return true;
         }
@@ -155,7 +155,7 @@ impl User {
 
 impl Attributes {
     /// The verb.
-    pub fn verb(&self) -> &str {
+    pub(crate) fn verb(&self) -> &str {
         match self {
             Self::Resource(attributes) => &attributes.verb,
             Self::Path { verb, .. } => verb,
@@ -251,13 +251,13 @@ impl Users {
     }
 
     /// Looks up a user with a token by name.
-    pub fn named(&self, name: &str) -> Option<User> {
+    pub(crate) fn named(&self, name: &str) -> Option<User> {
         self.by_token.values().find(|user| user.name == name).cloned()
     }
 
     /// Authenticates an `Authorization` header: anonymous without a bearer token, `None` for an unknown
     /// token.
-    pub fn authenticate(&self, authorization: Option<&str>) -> Option<User> {
+    pub(crate) fn authenticate(&self, authorization: Option<&str>) -> Option<User> {
         let bearer = authorization.and_then(|text| {
             let mut words = text.trim().split(' ');
             let is_bearer = words.next()?.eq_ignore_ascii_case("bearer");

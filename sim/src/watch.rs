@@ -108,12 +108,12 @@ pub struct Watch {
 
 impl Watch {
     /// The watch request.
-    pub fn query(&self) -> &WatchQuery {
+    pub(crate) fn query(&self) -> &WatchQuery {
         &self.query
     }
 
     /// Whether the client allows bookmarks.
-    pub fn has_bookmarks(&self) -> bool {
+    pub(crate) fn has_bookmarks(&self) -> bool {
         self.query.bookmarks != Bookmarks::None
     }
 

@@ -60,9 +60,9 @@ pub enum Op {
 #[derive(Debug, Clone, Default)]
 pub struct Preconditions {
     /// Its uid.
-    pub uid: Option<String>,
+    pub(crate) uid: Option<String>,
     /// Its resourceVersion.
-    pub rv: Option<String>,
+    pub(crate) rv: Option<String>,
 }
 
 /// Result of a write.
@@ -86,7 +86,7 @@ pub(crate) struct LogWriter<'a> {
 
 impl Op {
     /// The resource that it changes.
-    pub fn resource(&self) -> ResourceId {
+    pub(crate) fn resource(&self) -> ResourceId {
         match self {
             Self::Create { resource, .. }
             | Self::Update { resource, .. }

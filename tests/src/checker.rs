@@ -141,7 +141,7 @@ impl Version {
     /// Returns this version with another resourceVersion. Replaces the text, so as not to depend on weir's
     /// implementation.
     #[must_use]
-    pub fn carrying(&self, rv: ResourceVersion) -> Self {
+    pub(crate) fn carrying(&self, rv: ResourceVersion) -> Self {
         let body = String::from_utf8_lossy(&self.body);
         let (old, new) =
             (format!("\"resourceVersion\":\"{}\"", self.rv), format!("\"resourceVersion\":\"{rv}\""));

@@ -40,7 +40,7 @@ pub struct ModelInterest {
     /// The interest that weir evaluates.
     pub interest: Arc<Interest>,
     /// The predicate that the test evaluates.
-    pub means: Arc<dyn Fn(&Pod) -> bool>,
+    pub(crate) means: Arc<dyn Fn(&Pod) -> bool>,
 }
 
 /// The model's log and current state.
@@ -78,7 +78,7 @@ impl Pod {
     }
 
     /// The pod as a list item at `rv`.
-    pub fn json(&self, rv: ResourceVersion) -> String {
+    pub(crate) fn json(&self, rv: ResourceVersion) -> String {
         let Self { namespace, name, uid, app, node, padding } = self;
         let labels = if app.is_empty() { String::new() } else { format!(r#","labels":{{"app":"{app}"}}"#) };
         let node = if node.is_empty() { String::new() } else { format!(r#""nodeName":"{node}""#) };

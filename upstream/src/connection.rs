@@ -146,7 +146,7 @@ impl Connection {
     }
 
     /// The connection's purpose.
-    pub fn role(&self) -> Role {
+    pub(crate) fn role(&self) -> Role {
         self.role
     }
 

@@ -263,7 +263,7 @@ impl ConnectError {
     }
 
     /// The class of this failure.
-    pub fn kind(&self) -> FailureKind {
+    pub(crate) fn kind(&self) -> FailureKind {
         match self {
             Self::Resolve { .. }
             | Self::Tcp { .. }
@@ -300,7 +300,7 @@ impl ConnectError {
 
 impl SendError {
     /// The class of this failure.
-    pub fn kind(&self) -> FailureKind {
+    pub(crate) fn kind(&self) -> FailureKind {
         match self {
             Self::Credentials(_) => FailureKind::Credentials,
             Self::Malformed(_) => FailureKind::Malformed,

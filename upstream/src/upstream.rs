@@ -248,7 +248,7 @@ impl Upstream {
     }
 
     /// Whether weir itself presents a client certificate to upstream.
-    pub fn has_client_certificate(&self) -> bool {
+    pub(crate) fn has_client_certificate(&self) -> bool {
         self.0.credentials.has_client_certificate()
     }
 

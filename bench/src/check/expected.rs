@@ -24,9 +24,9 @@ pub struct ExpectedState {
 
 /// An acknowledged write.
 #[derive(Clone, Debug)]
-pub struct AcknowledgedWrite {
+pub(crate) struct AcknowledgedWrite {
     /// The object written.
-    pub key: ObjectKey,
+    pub(crate) key: ObjectKey,
     attributes: Option<Arc<Attributes>>,
 }
 
@@ -48,7 +48,7 @@ struct Attributes {
 impl ExpectedState {
     /// Builds the expected state from a list at revision `from`, ignoring objects that the generator did not
     /// create.
-    pub fn new(kind: ResourceKind, from: ResourceVersion, objects: Vec<DecodedObject>) -> Self {
+    pub(crate) fn new(kind: ResourceKind, from: ResourceVersion, objects: Vec<DecodedObject>) -> Self {
         let own = objects.into_iter().filter(|object| kind.is_own(&object.key));
         let objects = own.map(|DecodedObject { key, rv, uid, node, tier }| {
             let attributes = Arc::new(Attributes { uid_hash: fnv1a64(uid.as_bytes()), node, tier });
@@ -71,7 +71,7 @@ impl ExpectedState {
     }
 
     /// Records an acknowledged write.
-    pub fn record_write(&mut self, key: &ObjectKey, rv: ResourceVersion) {
+    pub(crate) fn record_write(&mut self, key: &ObjectKey, rv: ResourceVersion) {
         self.newest = self.newest.max(rv);
         let attributes = self.objects.get_mut(key).map(|history| {
             let index = history.versions.partition_point(|version| *version < rv);
@@ -94,13 +94,13 @@ impl ExpectedState {
     }
 
     /// Excludes an object from verification, because another client deleted or changed it.
-    pub fn exclude(&mut self, key: &ObjectKey) {
+    pub(crate) fn exclude(&mut self, key: &ObjectKey) {
         self.objects.remove(key);
         self.excluded.insert(key.clone());
     }
 
     /// Whether the object's UID, node or tier has changed since the initial list.
-    pub fn differs(&self, object: &DecodedObject) -> bool {
+    pub(crate) fn differs(&self, object: &DecodedObject) -> bool {
         self.objects.get(&object.key).is_some_and(|history| {
             let Attributes { uid_hash, node, tier } = &*history.attributes;
             *uid_hash != fnv1a64(object.uid.as_bytes()) || *node != object.node || *tier != object.tier
@@ -108,17 +108,17 @@ impl ExpectedState {
     }
 
     /// The kind.
-    pub fn kind(&self) -> ResourceKind {
+    pub(crate) fn kind(&self) -> ResourceKind {
         self.kind
     }
 
     /// The revision of the initial list. Earlier states are unknown.
-    pub fn listed_at(&self) -> ResourceVersion {
+    pub(crate) fn listed_at(&self) -> ResourceVersion {
         self.listed_at
     }
 
     /// The newest revision that is known to exist.
-    pub fn newest(&self) -> ResourceVersion {
+    pub(crate) fn newest(&self) -> ResourceVersion {
         self.newest
     }
 
@@ -133,24 +133,24 @@ impl ExpectedState {
     }
 
     /// Whether there are no objects.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.objects.is_empty()
     }
 
     /// The keys, sorted.
-    pub fn keys(&self) -> Vec<ObjectKey> {
+    pub(crate) fn keys(&self) -> Vec<ObjectKey> {
         self.objects.keys().cloned().collect()
     }
 
     /// The keys of the pods on these nodes, sorted.
-    pub fn keys_on(&self, nodes: &BTreeSet<&str>) -> Vec<ObjectKey> {
+    pub(crate) fn keys_on(&self, nodes: &BTreeSet<&str>) -> Vec<ObjectKey> {
         let bound =
             self.objects.iter().filter(|(_, history)| nodes.contains(history.attributes.node.as_str()));
         bound.map(|(key, _)| key.clone()).collect()
     }
 
     /// The distinct non-empty values of `of(key, node, tier)`, sorted.
-    pub fn distinct(&self, of: fn(&ObjectKey, &str, &str) -> String) -> Vec<String> {
+    pub(crate) fn distinct(&self, of: fn(&ObjectKey, &str, &str) -> String) -> Vec<String> {
         let values = self
             .objects
             .iter()
@@ -167,7 +167,7 @@ impl ExpectedState {
     }
 
     /// The writes in `(after, to]`, in order.
-    pub fn writes(
+    pub(crate) fn writes(
         &self,
         after: ResourceVersion,
         to: ResourceVersion,
@@ -178,12 +178,14 @@ impl ExpectedState {
     }
 
     /// All writes.
-    pub fn all_writes(&self) -> impl DoubleEndedIterator<Item = (ResourceVersion, &AcknowledgedWrite)> {
+    pub(crate) fn all_writes(
+        &self,
+    ) -> impl DoubleEndedIterator<Item = (ResourceVersion, &AcknowledgedWrite)> {
         self.writes(ResourceVersion::ZERO, self.newest)
     }
 
     /// Whether an object is in `scope`. Unknown objects pass.
-    pub fn is_in(&self, scope: &Scope, key: &ObjectKey) -> bool {
+    pub(crate) fn is_in(&self, scope: &Scope, key: &ObjectKey) -> bool {
         self.objects.get(key).is_none_or(|history| history.attributes.is_in(scope, key))
     }
 
@@ -205,7 +207,7 @@ impl ExpectedState {
 
 impl AcknowledgedWrite {
     /// Whether the written object is in `scope`.
-    pub fn is_in(&self, scope: &Scope) -> bool {
+    pub(crate) fn is_in(&self, scope: &Scope) -> bool {
         self.attributes.as_ref().is_none_or(|attributes| attributes.is_in(scope, &self.key))
     }
 }

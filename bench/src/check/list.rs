@@ -8,7 +8,7 @@ use crate::decode::DecodedList;
 
 /// The revisions acceptable for a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Freshness {
+pub(crate) enum Freshness {
     /// Any, as with resourceVersion=0.
     Any,
     /// At least this revision, which was acknowledged before the request.
@@ -20,7 +20,7 @@ pub enum Freshness {
 impl ExpectedState {
     /// Verifies a complete list, with its pages concatenated. A list older than the initial read is checked
     /// only for freshness and internal consistency, because the state at that time is unknown.
-    pub fn check_list(
+    pub(crate) fn check_list(
         &self,
         list: &DecodedList,
         scope: &Scope,

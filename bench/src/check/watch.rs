@@ -11,7 +11,7 @@ use crate::decode::{DecodedItem, DecodedList, Event, EventKind};
 
 /// Where a watch begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WatchStart {
+pub(crate) enum WatchStart {
     /// With the changes after a revision.
     After(ResourceVersion),
     /// With initial events, ended by a bookmark.
@@ -20,7 +20,7 @@ pub enum WatchStart {
 
 /// Verification state of one watcher.
 #[derive(Clone, Debug)]
-pub struct WatchCheck {
+pub(crate) struct WatchCheck {
     scope: Scope,
     from: ResourceVersion,
     last: ResourceVersion,
@@ -39,7 +39,7 @@ enum WatchPhase {
 
 impl WatchCheck {
     /// Creates the state for a new watch.
-    pub fn new(scope: Scope, begin: WatchStart) -> Self {
+    pub(crate) fn new(scope: Scope, begin: WatchStart) -> Self {
         let (from, phase) = match begin {
             WatchStart::After(from) => (from, WatchPhase::Live),
             WatchStart::Initial => (ResourceVersion::ZERO, WatchPhase::Initial(BTreeMap::new())),
@@ -48,29 +48,29 @@ impl WatchCheck {
     }
 
     /// The revision to resume from.
-    pub fn last(&self) -> ResourceVersion {
+    pub(crate) fn last(&self) -> ResourceVersion {
         self.last
     }
 
     /// Whether the initial events are over.
-    pub fn is_live(&self) -> bool {
+    pub(crate) fn is_live(&self) -> bool {
         matches!(self.phase, WatchPhase::Live)
     }
 
     /// The watch's scope.
-    pub fn scope(&self) -> &Scope {
+    pub(crate) fn scope(&self) -> &Scope {
         &self.scope
     }
 
     /// Discards incomplete initial events after the stream broke; the server will resend them.
-    pub fn restart(&mut self) {
+    pub(crate) fn restart(&mut self) {
         if let WatchPhase::Initial(objects) = &mut self.phase {
             objects.clear();
         }
     }
 
     /// Records a list as the initial state. The watch continues from its revision.
-    pub fn record_list(&mut self, list: DecodedList) {
+    pub(crate) fn record_list(&mut self, list: DecodedList) {
         self.from = list.rv;
         self.last = list.rv;
         self.phase = WatchPhase::Live;
@@ -78,7 +78,7 @@ impl WatchCheck {
     }
 
     /// Records an event and checks its order. ERROR events are left to the caller.
-    pub fn record(&mut self, event: &Event) -> Result<(), Violation> {
+    pub(crate) fn record(&mut self, event: &Event) -> Result<(), Violation> {
         let rv = event.rv;
         let last = self.last;
         match (&event.kind, &event.key) {
@@ -140,7 +140,7 @@ impl WatchCheck {
 
     /// Verifies the received events against all writes up to the last revision. Call it once all writes are
     /// acknowledged.
-    pub fn finish(&self, expected: &ExpectedState) -> Result<(), Violation> {
+    pub(crate) fn finish(&self, expected: &ExpectedState) -> Result<(), Violation> {
         if let Some(initial) = &self.initial {
             expected.check_list(initial, &self.scope, Freshness::Any)?;
         }

@@ -12,7 +12,7 @@ use super::gunzip::Gunzip;
 use super::{PooledConnection, RESPONSE_TIMEOUT, RequestError, media_types};
 
 /// A response body.
-pub struct ResponseBody {
+pub(crate) struct ResponseBody {
     incoming: Incoming,
     pub(crate) is_protobuf: bool,
     gunzip: Option<Gunzip>,
@@ -37,7 +37,7 @@ impl ResponseBody {
     }
 
     /// The next chunk; `None` at the end. Cancel safe.
-    pub async fn next(&mut self) -> Result<Option<Bytes>, RequestError> {
+    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, RequestError> {
         while let Some(frame) = self.incoming.frame().await {
             let Ok(chunk) = frame.map_err(RequestError::Body)?.into_data() else { continue };
             self.wire_bytes += chunk.len() as u64;
@@ -59,12 +59,12 @@ impl ResponseBody {
     }
 
     /// Bytes that came over the wire so far.
-    pub fn wire_bytes(&self) -> u64 {
+    pub(crate) fn wire_bytes(&self) -> u64 {
         self.wire_bytes
     }
 
     /// Reads the whole body. Also returns its size on the wire.
-    pub async fn read_to_end(mut self) -> Result<(Bytes, u64), RequestError> {
+    pub(crate) async fn read_to_end(mut self) -> Result<(Bytes, u64), RequestError> {
         Ok((self.up_to(usize::MAX).await?, self.wire_bytes))
     }
 

@@ -60,7 +60,7 @@ impl RequestError {
     }
 
     /// Whether the error is permanent: a 4xx status other than 429.
-    pub fn is_final(&self) -> bool {
+    pub(crate) fn is_final(&self) -> bool {
         match self {
             Self::Refused { status, .. } => {
                 status.is_client_error() && *status != StatusCode::TOO_MANY_REQUESTS

@@ -16,22 +16,22 @@ use crate::collection::{DUE_ANNOTATION, NUMBER_ANNOTATION};
 
 /// The fields of a watch event that are verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Event {
+pub(crate) struct Event {
     /// The event type.
-    pub kind: EventKind,
+    pub(crate) kind: EventKind,
     /// The object's key; `None` for bookmarks and errors.
-    pub key: Option<ObjectKey>,
+    pub(crate) key: Option<ObjectKey>,
     /// The revision.
-    pub rv: ResourceVersion,
+    pub(crate) rv: ResourceVersion,
     /// Scheduled time of the write in nanoseconds since 1970, if the generator made it.
-    pub due_nanos: Option<u64>,
+    pub(crate) due_nanos: Option<u64>,
     /// The number of that write.
-    pub number: Option<u64>,
+    pub(crate) number: Option<u64>,
 }
 
 /// The type of a watch event.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum EventKind {
+pub(crate) enum EventKind {
     /// ADDED.
     Added,
     /// MODIFIED.
@@ -49,11 +49,11 @@ pub enum EventKind {
 
 /// Splits a byte stream into lines.
 #[derive(Debug, Default)]
-pub struct LineBuffer(BytesMut);
+pub(crate) struct LineBuffer(BytesMut);
 
 /// Cache of recently parsed lines. It can be small because only a few writes are being delivered at a time.
 #[derive(Debug, Default)]
-pub struct EventCache(Mutex<CacheState>);
+pub(crate) struct EventCache(Mutex<CacheState>);
 
 #[derive(Debug, Default)]
 struct CacheState {
@@ -97,7 +97,7 @@ const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
 
 impl Event {
     /// Decodes one line.
-    pub fn parse(line: &[u8]) -> Result<Self, DecodeError> {
+    pub(crate) fn parse(line: &[u8]) -> Result<Self, DecodeError> {
         Ok(match Frame::from_json(line)? {
             Frame::Event(event) => event,
             Frame::Error(status) => {
@@ -142,12 +142,12 @@ impl RawMetadata<'_> {
 
 impl LineBuffer {
     /// Appends a chunk.
-    pub fn push(&mut self, chunk: &[u8]) {
+    pub(crate) fn push(&mut self, chunk: &[u8]) {
         self.0.extend_from_slice(chunk);
     }
 
     /// Number of buffered bytes not yet returned as a line.
-    pub fn pending(&self) -> usize {
+    pub(crate) fn pending(&self) -> usize {
         self.0.len()
     }
 }
@@ -167,7 +167,7 @@ impl Iterator for LineBuffer {
 impl EventCache {
     /// Decodes a line, using the cache. If another client changed the object after a write, that event still
     /// carries the write's annotations, so its scheduled time is cleared.
-    pub fn read(&self, line: &Bytes) -> Result<Arc<Event>, DecodeError> {
+    pub(crate) fn read(&self, line: &Bytes) -> Result<Arc<Event>, DecodeError> {
         if let Some((_, event)) = self.0.lock().lines.iter().find(|(cached, _)| cached == line) {
             return Ok(event.clone());
         }

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use weir_core::{ObjectKey, ResourceVersion};
 
-use super::{DecodeError, DecodedItem, DecodedList, DecodedObject, Event, EventCache, EventKind, LineBuffer};
+use super::events::LineBuffer;
+use super::{DecodeError, DecodedItem, DecodedList, DecodedObject, Event, EventCache, EventKind};
 
 fn item(namespace: &str, name: &str, rv: u64) -> DecodedItem {
     DecodedItem { key: ObjectKey::new(namespace, name), rv: ResourceVersion::new(rv) }

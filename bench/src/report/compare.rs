@@ -11,11 +11,11 @@ pub struct Comparison {
     /// The measurement's name.
     pub what: String,
     /// The endpoint in the numerator.
-    pub a: String,
+    pub(crate) a: String,
     /// The endpoint in the denominator.
-    pub b: String,
+    pub(crate) b: String,
     /// Whether either endpoint missed the planned rate in any round.
-    pub void: bool,
+    pub(crate) void: bool,
     /// The ratios.
     pub ratios: Vec<Ratio>,
 }
@@ -26,15 +26,15 @@ pub struct Ratio {
     /// The metric's name and unit.
     pub figure: &'static str,
     /// Median over the rounds for endpoint A.
-    pub a: f64,
+    pub(crate) a: f64,
     /// Median over the rounds for endpoint B.
-    pub b: f64,
+    pub(crate) b: f64,
     /// The median of the rounds' ratios.
-    pub median: f64,
+    pub(crate) median: f64,
     /// The lowest ratio.
-    pub lowest: f64,
+    pub(crate) lowest: f64,
     /// The highest ratio.
-    pub highest: f64,
+    pub(crate) highest: f64,
 }
 
 /// Extracts a metric from a row; `None` if it was not measured.
@@ -53,7 +53,7 @@ const METRICS: [(&str, Metric); 7] = [
 
 impl Comparison {
     /// Compares the rounds of one measurement; `None` if there are none.
-    pub fn of(pairs: &[(Row, Row)]) -> Option<Self> {
+    pub(crate) fn of(pairs: &[(Row, Row)]) -> Option<Self> {
         let (a, b) = pairs.first()?;
         let ratios = METRICS.into_iter().filter_map(|(name, figure)| Ratio::of(name, figure, pairs));
         Some(Self {

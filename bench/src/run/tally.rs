@@ -15,7 +15,7 @@ use crate::schedule::{self, AchievedFraction, Schedule};
 
 /// Outcome of one request.
 #[derive(Debug)]
-pub enum Outcome {
+pub(crate) enum Outcome {
     /// A successful response.
     Succeeded {
         /// How long it took.
@@ -33,14 +33,14 @@ pub enum Outcome {
 
 /// Aggregated outcomes of one kind of request.
 #[derive(Debug)]
-pub struct Tally {
+pub(crate) struct Tally {
     started_at: Instant,
     /// All latencies.
-    pub latency: Latency,
+    pub(crate) latency: Latency,
     /// Bytes after decompression.
-    pub bytes: u64,
+    pub(crate) bytes: u64,
     /// Bytes on the wire.
-    pub wire_bytes: u64,
+    pub(crate) wire_bytes: u64,
     pub(crate) sources: Sources,
     /// Microseconds from the start to each response.
     arrivals: Histogram<u64>,
@@ -56,7 +56,7 @@ const MAX_ARRIVAL_MICROS: u64 = 1 << 45;
 
 impl Tally {
     /// Creates an empty tally whose timeline starts at `started_at`.
-    pub fn new(started_at: Instant) -> Self {
+    pub(crate) fn new(started_at: Instant) -> Self {
         Self {
             started_at,
             latency: Latency::new(),
@@ -71,7 +71,7 @@ impl Tally {
     }
 
     /// Records an outcome.
-    pub fn record(&mut self, outcome: Outcome) {
+    pub(crate) fn record(&mut self, outcome: Outcome) {
         match outcome {
             Outcome::Succeeded { latency, at, bytes, wire_bytes } => {
                 self.bytes += bytes;
@@ -83,7 +83,7 @@ impl Tally {
     }
 
     /// Records a response without counting its bytes.
-    pub fn record_response(&mut self, latency: Duration, at: Instant) {
+    pub(crate) fn record_response(&mut self, latency: Duration, at: Instant) {
         self.latency.record(latency);
         let offset = at.saturating_duration_since(self.started_at);
         self.arrivals.saturating_record(offset.as_micros() as u64);
@@ -91,7 +91,7 @@ impl Tally {
     }
 
     /// Merges a tally that began no later than this one, shifting its times to this one's timeline.
-    pub fn add(&mut self, other: &Self) {
+    pub(crate) fn add(&mut self, other: &Self) {
         self.latency.add(&other.latency);
         self.bytes += other.bytes;
         self.wire_bytes += other.wire_bytes;
@@ -111,7 +111,7 @@ impl Tally {
     }
 
     /// Records a failure.
-    pub fn record_failure(&mut self, error: &RequestError) {
+    pub(crate) fn record_failure(&mut self, error: &RequestError) {
         self.count_failure(error, "");
     }
 
@@ -133,23 +133,23 @@ impl Tally {
     }
 
     /// Number of successful responses.
-    pub fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         self.arrivals.len()
     }
 
     /// Failures, grouped by error message.
-    pub fn failures(&self) -> Vec<Failure> {
+    pub(crate) fn failures(&self) -> Vec<Failure> {
         let failures = self.failures.iter();
         failures.map(|(message, count)| Failure { what: message.clone(), count: *count }).collect()
     }
 
     /// The achieved fraction of `schedule`.
-    pub fn achieved(&self, schedule: &Schedule) -> AchievedFraction {
+    pub(crate) fn achieved(&self, schedule: &Schedule) -> AchievedFraction {
         schedule.achieved_by(self.count(), self.needed())
     }
 
     /// Ratio of the achieved rate to that of responses spread evenly over `planned`, capped at 1.
-    pub fn pace(&self, planned: Duration) -> f64 {
+    pub(crate) fn pace(&self, planned: Duration) -> f64 {
         if self.count() == 0 {
             return 0.0;
         }
@@ -177,7 +177,7 @@ impl Tally {
     }
 
     /// Latencies per second.
-    pub fn seconds(&self) -> Vec<TimelinePoint> {
+    pub(crate) fn seconds(&self) -> Vec<TimelinePoint> {
         self.seconds.points()
     }
 }

@@ -11,13 +11,13 @@ use crate::writer::{Patch, Writer};
 /// One kind of write.
 pub struct WriteFlow {
     /// The writer.
-    pub writer: Writer,
+    pub(crate) writer: Writer,
     /// The objects to write, round-robin.
-    pub keys: Vec<ObjectKey>,
+    pub(crate) keys: Vec<ObjectKey>,
     /// The change to make.
-    pub patch: Patch,
+    pub(crate) patch: Patch,
     /// Frequency relative to the other flows.
-    pub weight: f64,
+    pub(crate) weight: f64,
 }
 
 /// Weighted flows.
@@ -49,7 +49,7 @@ impl WriteMix {
     }
 
     /// The sum of the weights.
-    pub fn weight(&self) -> f64 {
+    pub(crate) fn weight(&self) -> f64 {
         self.0.iter().map(|state| state.flow.weight).sum()
     }
 

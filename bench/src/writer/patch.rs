@@ -9,7 +9,7 @@ use crate::collection::{DUE_ANNOTATION, NUMBER_ANNOTATION};
 
 /// The change that a write makes besides its time and number annotations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Patch {
+pub(crate) enum Patch {
     /// Nothing.
     Annotations,
     /// The status of a pod.

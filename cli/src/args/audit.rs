@@ -5,8 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use tracing::warn;
 use weir_core::policy::MirrorPolicy;
-use weir_proxy::audit::file::FileOptions;
-use weir_proxy::auth::audit_policy::AuditPolicy;
+use weir_proxy::{AuditPolicy, FileOptions};
 
 use crate::args::{heading, parse};
 

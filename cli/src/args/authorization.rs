@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use clap::Args;
-use weir_proxy::auth::UpstreamAuthorizers;
+use weir_proxy::UpstreamAuthorizers;
 
 use crate::args::{heading, parse};
 

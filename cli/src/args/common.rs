@@ -10,7 +10,7 @@ use http::Uri;
 use weir_daemon::Lifecycle;
 use weir_peer::PeerFiles;
 use weir_peer::members::{Members, NodeAddress, StaticNode, SystemResolver};
-use weir_shard_node::feed::freshness::tick::TickNamespace;
+use weir_shard_node::TickNamespace;
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
 
 use crate::args::logging::LoggingArguments;

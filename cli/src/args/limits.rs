@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use weir_proxy::ProxyOptions;
-use weir_proxy::flow_control::{ClientLimiter, ClientLimits};
-use weir_proxy::server::accept::ConnectionLimits;
+use weir_proxy::{ClientLimiter, ClientLimits, ConnectionLimits, ProxyOptions};
 
 use crate::args::{heading, parse};
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use http::HeaderName;
 use weir_daemon::clients::ListenerCertificate;
-use weir_proxy::server::accept::ConnectionLimits;
+use weir_proxy::ConnectionLimits;
 use weir_upstream::{FrontProxyFiles, RequestHeaders};
 
 use crate::args::heading;

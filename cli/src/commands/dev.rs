@@ -17,7 +17,7 @@ use clap::Args;
 use http::Uri;
 use tempfile::TempDir;
 use weir_daemon::Destination;
-use weir_proxy::auth::UpstreamAuthorizers;
+use weir_proxy::UpstreamAuthorizers;
 use weir_sim::{Churn, ChurnHandle, ChurnShape, Cluster, ClusterConfig, Sim, SimConfig};
 
 use self::agents::Agents;

@@ -5,10 +5,7 @@ use std::sync::Arc;
 
 use clap::Args;
 use weir_peer::{Caller, Dialer};
-use weir_proxy::metrics::PeerMetrics;
-use weir_proxy::mirror::local_replicas::LocalReplicaOptions;
-use weir_proxy::mirror::registry::Backing;
-use weir_proxy::peers::Peers;
+use weir_proxy::{Backing, LocalReplicaOptions, PeerMetrics, Peers};
 
 use crate::args::common::{NodesArguments, PeerArguments, UpstreamArguments};
 use crate::args::listen::ListenArguments;

@@ -9,13 +9,10 @@ use weir_core::{SlotSet, WindowBounds};
 use weir_daemon::Lifecycle;
 use weir_peer::members::NodeAddress;
 use weir_peer::{Caller, Dialer, PeerPort, PeerServer};
-use weir_shard_node::follower::FollowTimeouts;
-use weir_shard_node::host::{Host, HostMetrics, HostParts};
-use weir_shard_node::rpc::ShardService;
-use weir_shard_node::rpc::feed::FeedService;
-use weir_shard_node::rpc::liveness::LivenessService;
-use weir_shard_node::rpc::metrics::ShardServiceMetrics;
-use weir_shard_node::rpc::mirrors::ServedMirrors;
+use weir_shard_node::{
+    FeedService, FollowTimeouts, Host, HostMetrics, HostParts, LivenessService, ServedMirrors, ShardService,
+    ShardServiceMetrics,
+};
 use weir_upstream::Upstream;
 
 use crate::args::common::{CommonArguments, FeedArguments, NodesArguments, PeerArguments, UpstreamArguments};

@@ -1,6 +1,6 @@
 //! Says why requests were passed through, and what would let a mirror serve them.
 
-use weir_proxy::pass::{Pass, Refusal};
+use weir_proxy::{Pass, Refusal};
 
 /// The most resources in a remedy: those that `weir status` names beside it.
 const MAX_PRELOADS: usize = 5;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use weir_proxy::observe::{RequestRecord, RequestSink, Source, Stage};
+use weir_proxy::{RequestRecord, RequestSink, Source, Stage};
 use weir_upstream::ClientIdentity;
 
 use super::sketch::{Entry, Sketch};
@@ -260,7 +260,7 @@ fn describe_client(entry: Entry<ClientUsage>) -> Client {
 
 #[cfg(test)]
 mod tests {
-    use weir_proxy::pass::PassReason;
+    use weir_proxy::PassReason;
 
     use super::*;
 

@@ -6,10 +6,8 @@ use std::sync::Arc;
 use tokio::runtime::Handle;
 use weir_core::message::ObjectCount;
 use weir_core::{MirrorId, SlotSet};
-use weir_proxy::mirror::registry::{Backing, Mirrors};
-use weir_proxy::peers::Peers;
-use weir_shard_node::host::Host;
-use weir_shard_node::memory::MemoryHolder;
+use weir_proxy::{Backing, Mirrors, Peers};
+use weir_shard_node::{Host, MemoryHolder};
 
 use crate::report::status::{LocalReplica, Mirror, Node, Shard};
 use crate::report::text::Text;

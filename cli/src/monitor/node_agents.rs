@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
-use weir_proxy::observe::{RequestRecord, RequestSink, Stage};
+use weir_proxy::{RequestRecord, RequestSink, Stage};
 
 use crate::report::text::Text;
 

@@ -4,8 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use weir_proxy::observe::{Observer, PassedTotal, RequestTotal, Source};
-use weir_proxy::pass::PassReason;
+use weir_proxy::{Observer, PassReason, PassedTotal, RequestTotal, Source};
 
 use super::causes::{Explanation, explain};
 use crate::report::status::{Cause, Passed, ReasonCount, Requests, Resource};
@@ -131,7 +130,7 @@ fn count_reasons<'a>(totals: impl IntoIterator<Item = &'a RequestTotal>) -> Vec<
 
 #[cfg(test)]
 mod tests {
-    use weir_proxy::pass::Pass;
+    use weir_proxy::Pass;
 
     use super::*;
 

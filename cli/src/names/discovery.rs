@@ -9,9 +9,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout_at};
 use weir_core::{GroupResource, RequestTarget};
-use weir_shard_node::feed::discovery::DescribeError;
-use weir_shard_node::feed::request::{RequestError, get_as};
-use weir_shard_node::feed_registry::starting::DiscoveryError;
+use weir_shard_node::{DescribeError, DiscoveryError, RequestError, get_as};
 use weir_upstream::{Connection, Instance, Role, SendError, Upstream};
 
 use super::catalog::{ApiResource, Catalog};

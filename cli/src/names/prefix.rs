@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout_at};
 use tracing::warn;
 use weir_core::{GroupResource, Status};
 use weir_daemon::Lifecycle;
-use weir_proxy::shard_prefix::ResourceNames;
+use weir_proxy::ResourceNames;
 use weir_upstream::Upstream;
 
 use super::catalog::Catalog;

@@ -6,9 +6,8 @@ use weir_core::mirror::Representation;
 use weir_core::object::SchemaError;
 use weir_core::policy::{MirrorPolicy, Preload};
 use weir_proto::session::UnmirroredReason;
-use weir_proxy::mirror::registry::StartError;
-use weir_shard_node::feed::discovery::DescribeError;
-use weir_shard_node::feed_registry::starting::DiscoveryError;
+use weir_proxy::StartError;
+use weir_shard_node::{DescribeError, DiscoveryError};
 
 use super::{Mirrored, Resolver, non_empty};
 use crate::error::CliError;

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 use weir_daemon::limits;
 use weir_daemon::limits::socket_memory;
 use weir_daemon::memory_pressure::MemoryPressure;
-use weir_shard_node::memory::{CHECK_INTERVAL, MemoryHolder, MemoryLimiter, MemoryLimits, MemoryMetrics};
+use weir_shard_node::{MEMORY_CHECK_INTERVAL, MemoryHolder, MemoryLimiter, MemoryLimits, MemoryMetrics};
 
 use super::Process;
 use crate::report::status::Memory;
@@ -105,7 +105,7 @@ pub(crate) fn enforce_limit<H: MemoryHolder + Send + Sync + 'static>(
                 metrics.clone(),
             );
             tokio::select! {
-                () = limiter.run(CHECK_INTERVAL) => return,
+                () = limiter.run(MEMORY_CHECK_INTERVAL) => return,
                 bytes = resized(cgroup, limits::memory) => cgroup = Some(bytes),
             }
         }

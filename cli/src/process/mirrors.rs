@@ -6,7 +6,7 @@ use tokio::time::timeout;
 use weir_core::GroupResource;
 use weir_core::policy::MirrorPolicy;
 use weir_daemon::readiness::Condition;
-use weir_shard_node::mirror_status::{MirrorGauges, MirrorPhase, MirrorStatus};
+use weir_shard_node::{MirrorGauges, MirrorPhase, MirrorStatus};
 
 use super::Process;
 

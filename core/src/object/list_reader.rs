@@ -27,15 +27,15 @@ pub struct ListEnvelope {
     /// The kind of the list, for example `PodList`.
     pub kind: String,
     /// The list's `apiVersion`.
-    pub api_version: String,
+    pub(crate) api_version: String,
     /// `metadata.resourceVersion`.
     pub resource_version: ResourceVersion,
     /// `metadata.continue`, or `None` if it is missing or empty, as on the last page of a custom resource.
     pub continue_token: Option<String>,
     /// `metadata.remainingItemCount`.
-    pub remaining_item_count: Option<i64>,
+    pub(crate) remaining_item_count: Option<i64>,
     /// `metadata.shardInfo.selector`: the shard selector that upstream reports having applied.
-    pub shard_selector: Option<String>,
+    pub(crate) shard_selector: Option<String>,
     /// Whether the list has fields unknown to weir, which indicates a newer kube-apiserver.
     pub has_unknown_fields: bool,
 }

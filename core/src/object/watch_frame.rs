@@ -14,7 +14,7 @@ pub struct WatchFrame {
     /// The event type.
     pub kind: WatchKind,
     /// The span of the object's message within the frame.
-    pub object: Span,
+    pub(crate) object: Span,
 }
 
 /// A malformed protobuf watch event.

@@ -11,7 +11,7 @@ pub struct WatchLine {
     /// The event type.
     pub kind: WatchKind,
     /// The span of the object within the line.
-    pub object: Span,
+    pub(crate) object: Span,
 }
 
 /// The `type` of a watch event.
@@ -115,7 +115,7 @@ impl WatchKind {
     }
 
     /// Parses an event type, case-sensitively.
-    pub fn parse(word: &str) -> Option<Self> {
+    pub(crate) fn parse(word: &str) -> Option<Self> {
         KINDS.into_iter().find(|kind| kind.as_str() == word)
     }
 }

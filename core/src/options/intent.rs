@@ -115,7 +115,7 @@ struct VersionError {
 
 impl ListIntent {
     /// Whether the list is unpaginated: it has no limit and no continue token.
-    pub fn is_whole(&self) -> bool {
+    pub(crate) fn is_whole(&self) -> bool {
         self.limit.is_none() && !matches!(self.at, ListAt::Continue(_))
     }
 }

@@ -12,7 +12,7 @@ pub struct Field {
     /// The field's value.
     pub value: Value,
     /// The span of the whole field, including its tag.
-    pub span: Span,
+    pub(crate) span: Span,
 }
 
 /// The value of a field.
@@ -35,7 +35,7 @@ pub struct Fields<'a> {
 
 /// Decodes the varint at the start of `bytes`. Returns its value and length, or `None` if it is truncated or
 /// overflows.
-pub fn varint(bytes: &[u8]) -> Option<(u64, usize)> {
+pub(crate) fn varint(bytes: &[u8]) -> Option<(u64, usize)> {
     let mut rest = bytes;
     let value = decode_varint(&mut rest).ok()?;
     Some((value, bytes.len() - rest.len()))
@@ -51,7 +51,7 @@ impl<'a> Fields<'a> {
     }
 
     /// Iterates over the nested message at `span`. Spans stay relative to the outermost message.
-    pub fn inside(&self, span: Span) -> Self {
+    pub(crate) fn inside(&self, span: Span) -> Self {
         let Span { start, end } = span;
         Self { bytes: self.bytes, at: start as usize, end: end as usize }
     }

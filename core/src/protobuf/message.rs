@@ -51,7 +51,7 @@ impl Message {
 
     /// Appends the tag and length of a length-delimited field. The caller writes the `length` bytes of its
     /// value.
-    pub fn open(mut self, field: u32, length: usize) -> Self {
+    pub(crate) fn open(mut self, field: u32, length: usize) -> Self {
         push_open(&mut self.0, field, length);
         self
     }

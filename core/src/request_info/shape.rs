@@ -123,7 +123,7 @@ fn is_clean(segment: &str) -> bool {
 
 impl UnservedReason {
     /// A short description for headers, logs and metric labels.
-    pub fn as_str(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::NoResource => "no resource",
             Self::Method => "method",

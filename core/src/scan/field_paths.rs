@@ -10,7 +10,7 @@ const MAX_STEPS: usize = 32;
 
 /// The paths of the fields to extract.
 #[derive(Clone, Debug, Default)]
-pub struct FieldPaths {
+pub(crate) struct FieldPaths {
     root: PathNode,
     count: usize,
 }
@@ -40,7 +40,7 @@ pub(super) struct PathNode {
 
 impl FieldPaths {
     /// Builds the trie from paths such as `[["spec", "nodeName"], ["status", "podIPs", "[0]", "ip"]]`.
-    pub fn new<P: AsRef<[S]>, S: AsRef<str>>(paths: &[P]) -> Result<Self, FieldPathError> {
+    pub(crate) fn new<P: AsRef<[S]>, S: AsRef<str>>(paths: &[P]) -> Result<Self, FieldPathError> {
         if paths.len() > MAX_PATHS {
             return Err(FieldPathError::TooManyPaths);
         }
@@ -59,12 +59,12 @@ impl FieldPaths {
     }
 
     /// The number of paths.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.count
     }
 
     /// Whether there are no paths.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.count == 0
     }
 

@@ -55,14 +55,14 @@ pub struct SelectableField {
     /// The JSON keys from the root of the object.
     pub path: Vec<String>,
     /// The path as protobuf field numbers. Empty for custom resources, which have no protobuf encoding.
-    pub numbers: Vec<u32>,
+    pub(crate) numbers: Vec<u32>,
     /// How the value is serialized.
-    pub value: FieldValue,
+    pub(crate) value: FieldValue,
 }
 
 /// How a field's serialized form maps to the value that selectors compare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FieldValue {
+pub(crate) enum FieldValue {
     /// The value is compared as written. A missing field is the empty string.
     Written,
     /// A boolean. A missing field is `false`.

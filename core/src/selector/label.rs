@@ -117,7 +117,7 @@ impl LabelRequirement {
     }
 
     /// Whether a label value satisfies the requirement. `None` means that the label is absent.
-    pub fn accepts(&self, value: Option<&str>) -> bool {
+    pub(crate) fn accepts(&self, value: Option<&str>) -> bool {
         let number = || value?.parse::<i64>().ok();
         match &self.operator {
             LabelOperator::In(values) => value.is_some_and(|value| contains(values, value)),

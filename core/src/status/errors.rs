@@ -23,13 +23,13 @@ impl Status {
     }
 
     /// 404: the object does not exist.
-    pub fn not_found(resource: &GroupResource, name: &str) -> Self {
+    pub(crate) fn not_found(resource: &GroupResource, name: &str) -> Self {
         let message = format!("{resource} \"{name}\" not found");
         Self::new(404, "NotFound", message).with_details(Details::of(resource, name))
     }
 
     /// 404: a built-in group has no such resource, version, subresource or scope.
-    pub fn unknown_resource() -> Self {
+    pub(crate) fn unknown_resource() -> Self {
         Self::new(404, "NotFound", "the server could not find the requested resource")
             .with_details(Details::default())
     }
@@ -84,7 +84,7 @@ impl Status {
     }
 
     /// 429: the mirror is still loading. The message is that of an initializing watch cache.
-    pub fn not_ready(retry_after_seconds: u32) -> Self {
+    pub(crate) fn not_ready(retry_after_seconds: u32) -> Self {
         Self::too_many_requests("storage is (re)initializing", retry_after_seconds)
     }
 }
@@ -116,7 +116,7 @@ impl Status {
 impl Details {
     /// Details that identify an object, or a resource if `name` is empty. As in kube-apiserver, `kind` is the
     /// plural resource name.
-    pub fn of(resource: &GroupResource, name: &str) -> Self {
+    pub(crate) fn of(resource: &GroupResource, name: &str) -> Self {
         Self {
             name: name.to_owned().into(),
             group: resource.group.to_string().into(),
@@ -126,7 +126,7 @@ impl Details {
     }
 
     /// Details with only `retryAfterSeconds`, which is omitted if 0.
-    pub fn retry_after(seconds: u32) -> Self {
+    pub(crate) fn retry_after(seconds: u32) -> Self {
         Self { retry_after_seconds: seconds, ..Self::default() }
     }
 }

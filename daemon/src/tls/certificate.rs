@@ -117,7 +117,7 @@ impl<'a> Certificate<'a> {
     }
 
     /// Whether it is an X.509 version 1 certificate, which has no extensions.
-    pub fn is_version_1(&self) -> bool {
+    pub(crate) fn is_version_1(&self) -> bool {
         self.version == 1
     }
 

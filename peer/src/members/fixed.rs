@@ -39,12 +39,12 @@ pub enum StaticNodeError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct MembersError {
     /// The errors. Never empty.
-    pub faults: Vec<NodeListError>,
+    pub(crate) faults: Vec<NodeListError>,
 }
 
 /// One validation error of a static node list.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum NodeListError {
+pub(crate) enum NodeListError {
     /// The list is empty.
     NoNodes,
     /// Nodes disagree on the number of shards.

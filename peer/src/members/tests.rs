@@ -9,7 +9,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 use weir_daemon::{Lifecycle, StopCause};
 
-use super::{Members, NodeAddress, NodeListError, Resolve, StaticNode, StaticNodeError, SystemResolver};
+use super::fixed::NodeListError;
+use super::{Members, NodeAddress, Resolve, StaticNode, StaticNodeError, SystemResolver};
 
 /// Longer than any test runs. Time is paused, so waiting for it is free.
 const NEVER: Duration = Duration::from_secs(600);

@@ -19,7 +19,7 @@ pub(crate) const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
 
 /// The audit context of a response. Logs `ResponseComplete` on drop if a response was started.
 #[derive(Debug)]
-pub struct AuditContext {
+pub(crate) struct AuditContext {
     audit: Audit,
     event: Box<Event>,
     is_watch: bool,

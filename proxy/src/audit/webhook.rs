@@ -18,7 +18,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The reason why a batch was not delivered.
 #[derive(Debug, thiserror::Error)]
-pub enum WebhookError {
+pub(crate) enum WebhookError {
     /// Connecting failed.
     #[error("connect to the webhook")]
     Connect(#[from] ConnectError),

@@ -27,7 +27,7 @@ impl AuditPolicy {
     }
 
     /// Whether a resource is audited.
-    pub fn covers(&self, resource: &GroupVersionResource) -> bool {
+    pub(crate) fn covers(&self, resource: &GroupVersionResource) -> bool {
         self.covers_group_resource(&resource.group_resource())
     }
 

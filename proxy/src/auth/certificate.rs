@@ -32,7 +32,7 @@ const TOKEN_PROTOCOL: &str = "base64url.bearer.authorization.k8s.io.";
 /// A user authenticated by client certificate. It is stored in the request's extensions, along with the front
 /// proxy identity for passthrough.
 #[derive(Clone, Debug)]
-pub struct CertificateUser {
+pub(crate) struct CertificateUser {
     certificate: Arc<ClientCertificate>,
     identity: Arc<Identity>,
     remote: Arc<RemoteUser>,
@@ -46,7 +46,7 @@ pub(crate) struct ConnectionUser(Arc<Mutex<Option<Arc<CertificateUser>>>>);
 
 /// The reason why a certificate does not authenticate a user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum CertificateUserError {
+pub(crate) enum CertificateUserError {
     /// It is untrusted or malformed.
     #[error("the certificate is not trusted")]
     Unknown,
@@ -65,7 +65,7 @@ pub enum CertificateUserError {
 ///
 /// A valid certificate takes precedence over a token, which is removed. An invalid certificate is ignored if
 /// there is a token, and otherwise returns 401.
-pub fn identify(parts: &mut Parts) -> Result<(), Status> {
+pub(crate) fn identify(parts: &mut Parts) -> Result<(), Status> {
     let Some(presented) = parts.extensions.remove::<Arc<PresentedChain>>() else { return Ok(()) };
     let user = match presented.verify() {
         ChainVerification::Verified(certificate) => {

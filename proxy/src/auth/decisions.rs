@@ -23,12 +23,12 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use self::last::{Allow, Decision, LastDecisions};
-pub use self::metrics::DecisionMetrics;
+pub(crate) use self::metrics::DecisionMetrics;
 pub(super) use self::metrics::DecisionSource;
 use self::revoked::RevokedCallers;
 
 /// The cache's capacity: 100,000 × 368 bytes (measured) = 36.8 MB. A long audit reason counts as further entries.
-pub const MAX_DECISIONS: u64 = 100_000;
+pub(crate) const MAX_DECISIONS: u64 = 100_000;
 const ENTRY_BYTES: usize = 368;
 
 /// The lifetimes of cached decisions.
@@ -37,16 +37,16 @@ pub struct DecisionLimits {
     /// The lifetime of an allow.
     pub allowed: Duration,
     /// The lifetime of a denial. A denied request is passed through, so upstream may still allow it.
-    pub denied: Duration,
+    pub(crate) denied: Duration,
     /// The lifetime of either while upstream is unreachable.
-    pub outage: Duration,
+    pub(crate) outage: Duration,
     /// How long a failed review is cached.
-    pub failed: Duration,
+    pub(crate) failed: Duration,
 }
 
 /// The outcome of an access review.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReviewOutcome {
+pub(crate) enum ReviewOutcome {
     /// Explicitly allowed.
     Allowed,
     /// Denied, or any other decision than an explicit allow.
@@ -62,35 +62,35 @@ pub enum ReviewOutcome {
 
 /// The cache key: a keyed hash of a caller and its request's attributes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct DecisionKey([u64; 2]);
+pub(crate) struct DecisionKey([u64; 2]);
 
 /// A keyed hash of a caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct CallerKey(pub(super) [u64; 2]);
+pub(crate) struct CallerKey(pub(super) [u64; 2]);
 
 /// The result of one access review.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ReviewResult {
+pub(crate) struct ReviewResult {
     /// The outcome.
-    pub reviewed: ReviewOutcome,
+    pub(crate) reviewed: ReviewOutcome,
     /// Upstream's reason, if it is needed for auditing.
-    pub reason: Option<Arc<str>>,
+    pub(crate) reason: Option<Arc<str>>,
 }
 
 /// The decision for a request, from the cache or a review.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Verdict {
+pub(crate) struct Verdict {
     /// The outcome.
-    pub reviewed: ReviewOutcome,
+    pub(crate) reviewed: ReviewOutcome,
     /// When upstream made the decision.
-    pub at: Instant,
+    pub(crate) at: Instant,
     /// Upstream's reason, if it was kept.
-    pub reason: Option<Arc<str>>,
+    pub(crate) reason: Option<Arc<str>>,
 }
 
 /// The decision cache. Clones share it.
 #[derive(Clone, Debug)]
-pub struct DecisionCache {
+pub(crate) struct DecisionCache {
     /// The reviews of the last seconds.
     cache: Cache<DecisionKey, Review>,
     last: Arc<Mutex<LastDecisions>>,
@@ -138,7 +138,7 @@ impl CallerKey {
 
 impl DecisionCache {
     /// Creates an empty cache.
-    pub fn new(limits: DecisionLimits, metrics: DecisionMetrics) -> Self {
+    pub(crate) fn new(limits: DecisionLimits, metrics: DecisionMetrics) -> Self {
         let builder = Cache::builder().weigher(|_: &DecisionKey, review: &Review| review.weight());
         // Concurrent requests share a review whatever the limits.
         let lifetime = limits.allowed.max(limits.denied).max(limits.failed).max(Duration::from_secs(1));
@@ -160,12 +160,12 @@ impl DecisionCache {
     }
 
     /// Hashes a caller and request attributes into a cache key.
-    pub fn key(&self, request: &impl Hash) -> DecisionKey {
+    pub(crate) fn key(&self, request: &impl Hash) -> DecisionKey {
         DecisionKey(self.hash(request))
     }
 
     /// Hashes a credential into a caller key.
-    pub fn caller_key(&self, credential: &impl Hash) -> CallerKey {
+    pub(crate) fn caller_key(&self, credential: &impl Hash) -> CallerKey {
         CallerKey(self.hash(credential))
     }
 
@@ -196,7 +196,7 @@ impl DecisionCache {
 
     /// Returns the cached decision, or runs `review`. Returns [`ReviewOutcome::Unreachable`] only if there is
     /// no earlier decision to fall back on.
-    pub async fn get_or_review<'a>(
+    pub(crate) async fn get_or_review<'a>(
         &self,
         key: DecisionKey,
         caller: impl Fn() -> CallerKey + Send + Sync,

@@ -128,7 +128,7 @@ pub(super) enum RevocationCause {
 
 /// The grant of one watch. Signals revocation, and is unregistered on drop.
 #[derive(Debug)]
-pub struct WatchGrant {
+pub(crate) struct WatchGrant {
     grants: Arc<WatchGrants>,
     key: DecisionKey,
     id: u64,
@@ -348,7 +348,7 @@ impl WatchGrant {
     }
 
     /// Ready once the grant has been revoked, and from then on.
-    pub fn poll_revoked(&mut self, context: &mut Context<'_>) -> Poll<()> {
+    pub(crate) fn poll_revoked(&mut self, context: &mut Context<'_>) -> Poll<()> {
         // Revocation drops the sender; nothing is ever sent.
         if !self.is_revoked {
             let _ = ready!(Pin::new(&mut self.revoked).poll(context));

@@ -45,18 +45,18 @@ const NODES_GROUP: &str = "system:nodes";
 /// A user, as in Kubernetes' `UserInfo`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
-pub struct Identity {
+pub(crate) struct Identity {
     /// The user name.
-    pub username: String,
+    pub(crate) username: String,
     /// The user's UID.
     #[serde(skip_serializing_if = "String::is_empty")]
-    pub uid: String,
+    pub(crate) uid: String,
     /// The groups.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub groups: Vec<String>,
+    pub(crate) groups: Vec<String>,
     /// Extra attributes from the authenticator.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub extra: BTreeMap<String, Vec<String>>,
+    pub(crate) extra: BTreeMap<String, Vec<String>>,
 }
 
 /// The result of authenticating a credential.

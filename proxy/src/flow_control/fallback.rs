@@ -64,7 +64,7 @@ const WATCH_HOLD_TIME: Duration = Duration::from_secs(10);
 
 /// The cost of a list to upstream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ListSize {
+pub(crate) enum ListSize {
     /// One object at most.
     Object,
     /// About one page or less, or unknown.
@@ -79,7 +79,7 @@ pub(crate) struct ListKey(u64);
 
 /// The fallback limiter.
 #[derive(Clone, Debug)]
-pub struct FallbackLimiter {
+pub(crate) struct FallbackLimiter {
     objects: ConcurrencyLimiter,
     lists: ConcurrencyLimiter,
     large: ConcurrencyLimiter,
@@ -93,7 +93,7 @@ pub struct FallbackLimiter {
 
 /// A fallback limiter permit, held until the response ends.
 #[derive(Debug)]
-pub struct FallbackPermit {
+pub(crate) struct FallbackPermit {
     _permit: LimiterPermit,
     /// The additional permit of a large list, of one that has waited, or of a brief watch.
     _additional: Option<LimiterPermit>,

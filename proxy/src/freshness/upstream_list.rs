@@ -24,21 +24,21 @@ const PAGE_SIZE: usize = 500;
 
 /// The parameters of an upstream list.
 #[derive(Clone, Debug)]
-pub struct UpstreamListSource {
+pub(crate) struct UpstreamListSource {
     /// The upstream client.
-    pub passthrough: Passthrough,
+    pub(crate) passthrough: Passthrough,
     /// The client's request, which supplies the credentials.
-    pub client: Parts,
+    pub(crate) client: Parts,
     /// The resource to list.
-    pub spec: Arc<MirrorSpec>,
+    pub(crate) spec: Arc<MirrorSpec>,
     /// The scope and filter.
-    pub interest: Arc<Interest>,
+    pub(crate) interest: Arc<Interest>,
     /// The selector query parameters to send upstream.
-    pub selectors: Vec<(&'static str, String)>,
+    pub(crate) selectors: Vec<(&'static str, String)>,
 }
 
 /// An upstream list in progress, with its fallback limiter permit.
-pub struct UpstreamList {
+pub(crate) struct UpstreamList {
     source: UpstreamListSource,
     at: ResourceVersion,
     ready: VecDeque<Arc<Object>>,
@@ -60,7 +60,11 @@ enum PageError {
 
 impl UpstreamListSource {
     /// Reads the first page. With a `limit`, reads at most that many objects and no further pages.
-    pub async fn open(self, limit: Option<usize>, permit: FallbackPermit) -> Result<UpstreamList, BoxError> {
+    pub(crate) async fn open(
+        self,
+        limit: Option<usize>,
+        permit: FallbackPermit,
+    ) -> Result<UpstreamList, BoxError> {
         let (ready, envelope) = self.page(limit.unwrap_or(PAGE_SIZE), None).await?;
         let next = envelope.continue_token.filter(|_| limit.is_none());
         let permit = next.is_some().then(|| InitialEventsPermit::new(permit, self.passthrough.lifecycle()));
@@ -111,12 +115,12 @@ impl UpstreamListSource {
 
 impl UpstreamList {
     /// The list's revision.
-    pub fn at(&self) -> ResourceVersion {
+    pub(crate) fn at(&self) -> ResourceVersion {
         self.at
     }
 
     /// The next batch of objects in key order. Empty at the end.
-    pub async fn next(&mut self) -> Result<Vec<Arc<Object>>, BoxError> {
+    pub(crate) async fn next(&mut self) -> Result<Vec<Arc<Object>>, BoxError> {
         while self.ready.is_empty() {
             let Some(token) = self.next.take() else { return Ok(Vec::new()) };
             self.permit.iter().for_each(InitialEventsPermit::wait_for_upstream);

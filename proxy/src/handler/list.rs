@@ -30,7 +30,7 @@ const MIN_COUNTED_ITEMS: usize = 64;
 
 /// The outcome of a list.
 #[derive(Debug)]
-pub enum ListOutcome {
+pub(crate) enum ListOutcome {
     /// The list from the mirror, with its freshness proof if one was required.
     Served(ListMeta, ListItems, Option<Proof>),
     /// Pass the request through.
@@ -41,21 +41,21 @@ pub enum ListOutcome {
 
 /// A list request against a mirror.
 #[derive(Debug)]
-pub struct ListRequest<'a> {
+pub(crate) struct ListRequest<'a> {
     /// The mirror to read.
-    pub mirror: &'a Mirror,
+    pub(crate) mirror: &'a Mirror,
     /// The scope and selectors.
-    pub interest: Arc<Interest>,
+    pub(crate) interest: Arc<Interest>,
     /// The namespace that continue tokens are relative to.
-    pub namespace: Option<&'a str>,
+    pub(crate) namespace: Option<&'a str>,
     /// Whether the list can match more than one object.
-    pub list_scope: ListScope,
+    pub(crate) list_scope: ListScope,
     /// The fallback if the mirror cannot prove freshness in time.
-    pub fallback: ProofFallback,
+    pub(crate) fallback: ProofFallback,
 }
 
 /// The exact revision that a list requests, by `resourceVersionMatch=Exact` or a continue token.
-pub fn exact_revision(at: &ListAt) -> Option<ResourceVersion> {
+pub(crate) fn exact_revision(at: &ListAt) -> Option<ResourceVersion> {
     match at {
         ListAt::Exact(at) => Some(*at),
         ListAt::Continue(continuation) => match continuation.decode(ContinueToken::decode).ok()?.rv {

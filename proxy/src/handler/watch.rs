@@ -28,7 +28,7 @@ use crate::shards::item::Transfer;
 const MIN_DEFAULT_TIMEOUT: Duration = Duration::from_secs(1_800);
 
 /// The outcome of starting a watch.
-pub enum WatchOutcome {
+pub(crate) enum WatchOutcome {
     /// Serve from the mirror. Includes the freshness proof if one was required.
     Served(Box<WatchPlan>, Option<Proof>),
     /// The timeout has already expired.
@@ -41,15 +41,15 @@ pub enum WatchOutcome {
 
 /// A watch request against a mirror.
 #[derive(Debug)]
-pub struct WatchRequest<'a> {
+pub(crate) struct WatchRequest<'a> {
     /// The mirror to watch.
-    pub mirror: &'a Mirror,
+    pub(crate) mirror: &'a Mirror,
     /// The scope and selectors.
-    pub interest: &'a Arc<Interest>,
+    pub(crate) interest: &'a Arc<Interest>,
     /// The request's options.
-    pub options: &'a ListOptions,
+    pub(crate) options: &'a ListOptions,
     /// Ends the watch at shutdown.
-    pub drain: &'a Drain,
+    pub(crate) drain: &'a Drain,
 }
 
 impl WatchRequest<'_> {
@@ -127,7 +127,7 @@ impl WatchRequest<'_> {
 
     /// Starts the watch from an upstream list and continues it in the mirror, for when freshness was not
     /// proved. `None` if the watch resumes from a revision, the list fails or the mirror's history changes.
-    pub async fn start_from_upstream(
+    pub(crate) async fn start_from_upstream(
         &self,
         source: UpstreamListSource,
         permit: FallbackPermit,

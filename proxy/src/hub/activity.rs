@@ -13,7 +13,7 @@ const WINDOW: Duration = Duration::from_secs(1);
 
 /// Whether a mirror's frontier advances without probes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Activity {
+pub(crate) enum Activity {
     /// Its frontier has moved at least five times within the last second.
     Busy,
     /// Its frontier has moved less often.
@@ -22,11 +22,11 @@ pub enum Activity {
 
 /// The times of a frontier's latest advances, oldest first.
 #[derive(Debug, Default)]
-pub struct ActivityTracker(Mutex<[Option<Instant>; BUSY_ADVANCES]>);
+pub(crate) struct ActivityTracker(Mutex<[Option<Instant>; BUSY_ADVANCES]>);
 
 impl Activity {
     /// The metric label value.
-    pub fn label(self) -> &'static str {
+    pub(crate) fn label(self) -> &'static str {
         match self {
             Self::Busy => "busy",
             Self::Quiet => "quiet",
@@ -36,14 +36,14 @@ impl Activity {
 
 impl ActivityTracker {
     /// Records an advance of the frontier.
-    pub fn record(&self) {
+    pub(crate) fn record(&self) {
         let mut advances = self.0.lock();
         advances[0] = Some(Instant::now());
         advances.rotate_left(1);
     }
 
     /// The current classification.
-    pub fn activity(&self) -> Activity {
+    pub(crate) fn activity(&self) -> Activity {
         match self.0.lock()[0] {
             Some(oldest) if oldest.elapsed() < WINDOW => Activity::Busy,
             Some(_) | None => Activity::Quiet,

@@ -2,7 +2,7 @@
 //! into hubs and wakes their watches. All state is under one briefly held lock.
 
 mod hubs;
-pub mod lease;
+pub(crate) mod lease;
 mod local_replica;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -69,11 +69,11 @@ pub struct Fanout {
 
 /// The restores (rollbacks of upstream's history) that this proxy has seen.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Restore {
+pub(crate) struct Restore {
     /// The number of restores.
-    pub times: u64,
+    pub(crate) times: u64,
     /// The highest revision of the previous history. Watches may not resume at or below it.
-    pub up_to: ResourceVersion,
+    pub(crate) up_to: ResourceVersion,
 }
 
 #[derive(Debug)]
@@ -127,7 +127,7 @@ impl Fanout {
     }
 
     /// Removes a node permanently and treats its session as lost, ignoring its pending messages.
-    pub fn remove(&self, node: NodeIndex) {
+    pub(crate) fn remove(&self, node: NodeIndex) {
         self.shards.remove(node);
         let mut state = self.state.lock();
         let outputs = state.merges.on_session_lost(node);
@@ -135,12 +135,12 @@ impl Fanout {
     }
 
     /// The notifier that nodes signal when they have messages. Remote nodes are attached with it.
-    pub fn wake(&self) -> &Arc<Notify> {
+    pub(crate) fn wake(&self) -> &Arc<Notify> {
         &self.wake
     }
 
     /// Routes messages until dropped.
-    pub async fn run(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>) {
         let mut log_responses = FuturesUnordered::new();
         let batch = if self.shards.are_local() { LOCAL_TICKS } else { 1 };
         let mut ticks = aligned_interval(TICK_INTERVAL * batch);
@@ -243,7 +243,7 @@ impl Fanout {
     }
 
     /// Waits until all shards have reached `at`, and tells the nodes that this revision is awaited.
-    pub async fn reached(&self, at: ResourceVersion) {
+    pub(crate) async fn reached(&self, at: ResourceVersion) {
         let mut frontier = self.frontier.subscribe();
         if *frontier.borrow() < at {
             self.shards.links().values().for_each(|link| link.reach(at));
@@ -253,7 +253,7 @@ impl Fanout {
     }
 
     /// Leases the hub of an interest, opening it at the current frontier if necessary.
-    pub fn follow(self: &Arc<Self>, interest: &Arc<Interest>) -> Lease {
+    pub(crate) fn follow(self: &Arc<Self>, interest: &Arc<Interest>) -> Lease {
         let mut state = self.state.lock();
         if let Some(cell) = state.hubs.get(interest) {
             let listener = state.hubs.add_listener(&cell);
@@ -277,14 +277,14 @@ impl Fanout {
     }
 
     /// Ends all current and future interests.
-    pub fn end(&self) {
+    pub(crate) fn end(&self) {
         let mut state = self.state.lock();
         state.has_ended = true;
         self.end_all(&mut state);
     }
 
     /// Whether [`Fanout::end`] was called.
-    pub fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.state.lock().has_ended
     }
 
@@ -309,7 +309,7 @@ impl Fanout {
     }
 
     /// The shards, for snapshots and for logs below a hub's floor.
-    pub fn shards(&self) -> &Shards {
+    pub(crate) fn shards(&self) -> &Shards {
         &self.shards
     }
 
@@ -319,7 +319,7 @@ impl Fanout {
     }
 
     /// The shards that are currently unavailable.
-    pub fn unavailable_shards(&self) -> Vec<ShardIndex> {
+    pub(crate) fn unavailable_shards(&self) -> Vec<ShardIndex> {
         self.state.lock().merges.unavailable_shards()
     }
 
@@ -329,7 +329,7 @@ impl Fanout {
     }
 
     /// The bytes of the objects in all hubs.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.state.lock().hubs.cells().map(|cell| cell.hub.lock().bytes()).sum()
     }
 
@@ -339,17 +339,17 @@ impl Fanout {
     }
 
     /// Subscribes to the revision that all shards have reached. It is zero until every shard has loaded.
-    pub fn frontier(&self) -> watch::Receiver<ResourceVersion> {
+    pub(crate) fn frontier(&self) -> watch::Receiver<ResourceVersion> {
         self.frontier.subscribe()
     }
 
     /// Whether the mirror is busy or quiet.
-    pub fn activity(&self) -> Activity {
+    pub(crate) fn activity(&self) -> Activity {
         self.activity.activity()
     }
 
     /// Subscribes to restores. The value changes on a new restore and when its highest revision rises.
-    pub fn restored(&self) -> watch::Receiver<Restore> {
+    pub(crate) fn restored(&self) -> watch::Receiver<Restore> {
         self.restored.subscribe()
     }
 

@@ -38,7 +38,7 @@ const MAX_EVENTS: usize = 256;
 
 /// A watch's cursor over the events of an interest.
 #[derive(Debug)]
-pub struct HubFollower {
+pub(crate) struct HubFollower {
     lease: Lease,
     cursor: ResourceVersion,
     /// The history that the cursor belongs to.
@@ -50,7 +50,7 @@ pub struct HubFollower {
 
 /// The result of advancing a follower.
 #[derive(Debug)]
-pub enum Next {
+pub(crate) enum Next {
     /// The next events.
     Events(Vec<InterestEvent>),
     /// No new events. All events up to this revision have been delivered.
@@ -61,7 +61,7 @@ pub enum Next {
 
 /// The result of reading only the hub.
 #[derive(Debug)]
-pub enum FromHub {
+pub(crate) enum FromHub {
     /// The next events, encoded.
     Encoded(Arc<[Bytes]>),
     /// No new events.
@@ -88,7 +88,7 @@ struct ReplayRange {
 
 impl HubFollower {
     /// Creates a follower for the events after `after`, a revision of `history`.
-    pub fn new(lease: Lease, after: ResourceVersion, history: Option<History>) -> Self {
+    pub(crate) fn new(lease: Lease, after: ResourceVersion, history: Option<History>) -> Self {
         Self { lease, cursor: after, history, replay: None, limits: ReplayLimits::default() }
     }
 
@@ -98,17 +98,17 @@ impl HubFollower {
     }
 
     /// The revision up to which all events have been delivered.
-    pub fn cursor(&self) -> ResourceVersion {
+    pub(crate) fn cursor(&self) -> ResourceVersion {
         self.cursor
     }
 
     /// The lowest revision from which a watch could currently resume.
-    pub fn floor(&self) -> ResourceVersion {
+    pub(crate) fn floor(&self) -> ResourceVersion {
         self.lease.shards().window().map_or(self.cursor, |window| window.floor)
     }
 
     /// Whether the watch is lagging, and so replays the shards' logs.
-    pub fn is_lagging(&self) -> bool {
+    pub(crate) fn is_lagging(&self) -> bool {
         self.replay.is_some()
     }
 
@@ -133,7 +133,7 @@ impl HubFollower {
     ///
     /// The cursor advances only by events, which avoids the mirror-wide lock. Call [`Self::advance`] to
     /// advance it to the frontier.
-    pub fn read_hub(
+    pub(crate) fn read_hub(
         &mut self,
         coding: Coding,
         encode: impl FnOnce(&[InterestEvent]) -> Arc<[Bytes]>,
@@ -160,7 +160,7 @@ impl HubFollower {
 
     /// Reads the next events from the hub or the shards' logs. Waits only for shards and a replay permit,
     /// never for new events. Cancel safe.
-    pub async fn advance(&mut self) -> Next {
+    pub(crate) async fn advance(&mut self) -> Next {
         let next = self.read_next().await;
         if let Some(replay) = &mut self.replay {
             replay.permit.start_sending();
@@ -239,12 +239,12 @@ impl HubFollower {
     }
 
     /// Waits until there may be new events.
-    pub async fn changed(&mut self) {
+    pub(crate) async fn changed(&mut self) {
         poll_fn(|context| self.poll_changed(context)).await;
     }
 
     /// Ready when there may be new events.
-    pub fn poll_changed(&mut self, context: &Context<'_>) -> Poll<()> {
+    pub(crate) fn poll_changed(&mut self, context: &Context<'_>) -> Poll<()> {
         self.lease.poll_changed(context)
     }
 

@@ -91,7 +91,7 @@ impl Merges {
     }
 
     /// Each shard's chosen node, with its frontier and that of the shard's furthest replica.
-    pub fn followed(&mut self) -> Vec<(NodeIndex, ResourceVersion, ResourceVersion)> {
+    pub(crate) fn followed(&mut self) -> Vec<(NodeIndex, ResourceVersion, ResourceVersion)> {
         let shards: Vec<_> = self.nodes.shards().map(|(shard, _)| shard).collect();
         let followed = shards.into_iter().filter_map(|shard| {
             let node = self.nodes.choose(shard)?;
@@ -125,7 +125,7 @@ impl Merges {
     }
 
     /// The nodes that hold back buffered events, each with the revision that it must reach. Visits every interest.
-    pub fn awaited(&self) -> BTreeMap<NodeIndex, ResourceVersion> {
+    pub(crate) fn awaited(&self) -> BTreeMap<NodeIndex, ResourceVersion> {
         let mut awaited = BTreeMap::new();
         for merge in self.merges.values() {
             let Some((last, _)) = merge.buffer.last_key_value() else { continue };

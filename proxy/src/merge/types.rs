@@ -6,7 +6,7 @@ use weir_core::message::{Credit, InterestEvent, LogRequest, ToNode};
 /// The flow-control window: the events that a node may send per registration before the proxy releases them.
 /// 1,024 × about 4 KiB = 4 MiB. While another range stalls, a range holds at most twice that plus one log
 /// chunk.
-pub const CREDIT: Credit = Credit(1_024);
+pub(crate) const CREDIT: Credit = Credit(1_024);
 
 /// The index of a shard, in the order passed to the merges.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -26,9 +26,9 @@ pub struct LogRequestId {
     /// The node to send it to.
     pub node: NodeIndex,
     /// The interest.
-    pub interest: InterestId,
+    pub(crate) interest: InterestId,
     /// The shard of the range.
-    pub shard: ShardIndex,
+    pub(crate) shard: ShardIndex,
 }
 
 /// Why an interest ended.

@@ -32,17 +32,17 @@ struct Sample {
 
 impl CompactionEstimate {
     /// Creates an empty record for upstream's compaction `interval`.
-    pub fn new(interval: Duration) -> Self {
+    pub(crate) fn new(interval: Duration) -> Self {
         Self { interval, samples: Mutex::default() }
     }
 
     /// The interval between samples.
-    pub fn sample_interval(&self) -> Duration {
+    pub(crate) fn sample_interval(&self) -> Duration {
         self.interval / SAMPLES_PER_INTERVAL
     }
 
     /// Records the current frontier.
-    pub fn sample(&self, frontier: ResourceVersion) {
+    pub(crate) fn sample(&self, frontier: ResourceVersion) {
         let mut samples = self.samples.lock();
         samples.push_back(Sample { taken_at: Instant::now(), frontier });
         // The newest sample that is old enough supersedes all earlier ones.
@@ -57,7 +57,7 @@ impl CompactionEstimate {
     }
 
     /// Discards all samples, after a restore.
-    pub fn clear(&self) {
+    pub(crate) fn clear(&self) {
         self.samples.lock().clear();
     }
 

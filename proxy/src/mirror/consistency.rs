@@ -14,7 +14,7 @@
 //! another replica. Nor is a resumed watch passed through, since the apiserver would continue from the
 //! client's revision, which is past the missed event. The client gets 410, and lists again.
 
-pub mod counts;
+pub(crate) mod counts;
 mod sampling;
 pub(super) mod suspension;
 
@@ -27,8 +27,7 @@ use tracing::{error, warn};
 use weir_core::interest::{Interest, MAX_COMPARED_SCOPE, Scope};
 use weir_core::{History, ResourceVersion, Slot};
 use weir_daemon::Retried;
-use weir_shard_node::Differences;
-use weir_shard_node::feed::freshness::scope::{Detail, ScopeContent};
+use weir_shard_node::{Detail, Differences, ScopeContent};
 
 use self::counts::CheckCounts;
 use self::suspension::Suspension;
@@ -48,16 +47,16 @@ const REBUILD_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Upstream's content of a scope, which the mirror may not match.
 #[derive(Clone, Debug)]
-pub struct UpstreamSample {
+pub(crate) struct UpstreamSample {
     /// The mirror's history before the probe was sent.
-    pub history: History,
+    pub(crate) history: History,
     /// The compared scope.
-    pub scope: Scope,
+    pub(crate) scope: Scope,
     /// Upstream's response.
-    pub held: Arc<ScopeContent>,
+    pub(crate) held: Arc<ScopeContent>,
     /// The wider scope that was probed, if any. It is checked too, because this mismatch replaced those of
     /// other reads that shared the probe.
-    pub within: Option<Scope>,
+    pub(crate) within: Option<Scope>,
 }
 
 /// The result of a check, from best to worst.
@@ -81,7 +80,7 @@ pub(super) struct ConsistencyChecker<'a> {
 
 /// Counts the objects in `part` that differ between upstream's `content` and the mirror at `at`. `None` if the
 /// mirror cannot serve that revision. With a `slot`, only that slot is read.
-pub async fn count_differing(
+pub(crate) async fn count_differing(
     mirror: &Mirror,
     part: &Arc<Interest>,
     slot: Option<Slot>,
@@ -101,7 +100,7 @@ pub async fn count_differing(
 }
 
 /// An interest in all objects of a scope.
-pub fn everything_in(scope: Scope) -> Arc<Interest> {
+pub(crate) fn everything_in(scope: Scope) -> Arc<Interest> {
     Arc::new(Interest::all_of(scope))
 }
 

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use weir_core::interest::Scope;
 use weir_core::{History, ResourceVersion};
-use weir_shard_node::feed::freshness::scope::ScopeContent;
+use weir_shard_node::ScopeContent;
 
 use crate::shards::Shards;
 

@@ -17,10 +17,8 @@ use weir_core::mirror::MirrorFacts;
 use weir_core::{History, MirrorId, ResourceVersion, SourceId};
 use weir_proto::feed::{CompareResponse, Entry, FeedState, Prove, ProveRequest, ProveResponse};
 use weir_proto::liveness::{FeedPhase, FeedReport};
-use weir_shard_node::feed::consistency::Comparison;
-use weir_shard_node::feed::freshness::scope;
-pub(crate) use weir_shard_node::feed::freshness::scope::{Detail, ScopeContent};
-use weir_shard_node::feed::handle::FeedHandle;
+use weir_shard_node::{Comparison, FeedHandle, ScopeEntry};
+pub(crate) use weir_shard_node::{Detail, ScopeContent};
 
 use crate::peers::Peers;
 use crate::peers::peer::Peer;
@@ -152,24 +150,24 @@ impl Feed {
     }
 
     /// Upstream's current content of a scope. `None` if the probe fails or the scope is too large to compare.
-    pub async fn scope(&self, scope: Scope, detail: Detail) -> Option<Arc<ScopeContent>> {
+    pub(crate) async fn scope(&self, scope: Scope, detail: Detail) -> Option<Arc<ScopeContent>> {
         self.probe(Probe::Scope { part: scope.clone(), scope, detail, objects: None }, None).await?.content
     }
 
     /// The metadata of `part`, from a probe of `scope` that is shared by the callers for all its parts.
-    pub async fn part(&self, scope: Scope, part: &Scope) -> Option<Arc<ScopeContent>> {
+    pub(crate) async fn part(&self, scope: Scope, part: &Scope) -> Option<Arc<ScopeContent>> {
         let probe = Probe::Scope { scope, part: part.clone(), detail: Detail::Metadata, objects: None };
         self.probe(probe, None).await?.content
     }
 
     /// The revision of a tick written after this call started. `None` if the feed cannot tick.
-    pub async fn tick(&self) -> Option<ResourceVersion> {
+    pub(crate) async fn tick(&self) -> Option<ResourceVersion> {
         Some(self.probe(Probe::Tick, None).await?.revision)
     }
 
     /// Whether the feed can tick. A remote feed reports this in its other responses, which avoids futile
     /// requests.
-    pub fn can_tick(&self) -> bool {
+    pub(crate) fn can_tick(&self) -> bool {
         match self {
             Self::Local(feed) => feed.can_tick(),
             Self::Remote(feed) => feed.can_tick.load(Ordering::Relaxed),
@@ -196,7 +194,7 @@ impl Feed {
     }
 
     /// Subscribes to the details that responses copy from upstream.
-    pub fn facts(&self) -> watch::Receiver<Option<Arc<MirrorFacts>>> {
+    pub(crate) fn facts(&self) -> watch::Receiver<Option<Arc<MirrorFacts>>> {
         match self {
             Self::Local(feed) => feed.facts(),
             Self::Remote(feed) => feed.facts.clone(),
@@ -259,7 +257,7 @@ impl RemoteFeed {
             }
             self.can_tick.store(proof.can_tick, Ordering::Relaxed);
             let content = proof.entries.map(|entries| {
-                let entry = |Entry { key, uid, rv, digest }| scope::Entry { key, uid, rv, digest };
+                let entry = |Entry { key, uid, rv, digest }| ScopeEntry { key, uid, rv, digest };
                 let content = ScopeContent::whole(proof.revision, entries.into_iter().map(entry).collect());
                 Arc::new(prove.part.as_ref().map(|part| content.within(part)).unwrap_or(content))
             });

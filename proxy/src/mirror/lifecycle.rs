@@ -19,9 +19,7 @@ use weir_core::mirror::{Health, MirrorSpec, Representation};
 use weir_core::resource::Family;
 use weir_core::{SlotSet, WindowBounds};
 use weir_daemon::Retried;
-use weir_shard_node::assembly::Assembly;
-use weir_shard_node::feed::freshness::tick::TickNamespace;
-use weir_shard_node::feed_registry::configured;
+use weir_shard_node::{Assembly, TickNamespace, warn_of_forbidden};
 
 use super::Mirror;
 use super::compaction::CompactionEstimate;
@@ -54,7 +52,7 @@ impl Mirrors {
             }
             let is_forbidden = error.is_forbidden();
             if is_forbidden && !was_forbidden {
-                configured::warn_of_forbidden(&entry.id.group_resource(), &error);
+                warn_of_forbidden(&entry.id.group_resource(), &error);
             } else if is_first_failure {
                 let remedy = (error.refusal() == Refusal::ByNodes).then_some(
                     "see the shard nodes' logs: they may lack a permission, memory, or the name in --mirror",

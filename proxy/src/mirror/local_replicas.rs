@@ -32,9 +32,7 @@ use weir_daemon::backoff::Backoff;
 use weir_daemon::{Lifecycle, Retried};
 use weir_peer::Dialer;
 use weir_peer::members::Members;
-use weir_shard_node::follower::passive::estimated_bytes;
-use weir_shard_node::memory::{AbandonedMirrors, free_until};
-use weir_shard_node::peers::PeerNodes;
+use weir_shard_node::{AbandonedMirrors, PeerNodes, estimated_bytes, free_until};
 
 use self::replica::Replica;
 use self::selection::{Candidate, Choice, LOG_PERCENT};

@@ -6,9 +6,7 @@
 use std::sync::Arc;
 
 use weir_core::MirrorId;
-use weir_shard_node::assembly::Assembly;
-use weir_shard_node::memory::{Footprint, MemoryHolder};
-use weir_shard_node::shard::cell::ShardCell;
+use weir_shard_node::{Assembly, Footprint, MemoryHolder, ShardCell};
 
 use super::registry::{Backing, Entry, Mirrors};
 

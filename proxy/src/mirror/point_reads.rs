@@ -39,7 +39,7 @@ const COUNT_TTL: Duration = Duration::from_millis(100);
 
 /// Recent single-object reads, by namespace.
 #[derive(Debug)]
-pub struct PointReads {
+pub(crate) struct PointReads {
     buckets: Mutex<LruCache<Option<Arc<str>>, TokenBucket>>,
     /// The reads of the last `RATE_WINDOW`, oldest first; at most `LISTS_PER_WINDOW` for a namespace.
     counted: Mutex<VecDeque<CountedRead>>,
@@ -63,7 +63,7 @@ struct CachedCount {
 impl PointReads {
     /// Whether a read may probe its object by name. Rejected reads consume tokens too, so a namespace that
     /// stays above the rate gets no probes by name.
-    pub fn try_probe_by_name(&self, namespace: Option<&Arc<str>>) -> bool {
+    pub(crate) fn try_probe_by_name(&self, namespace: Option<&Arc<str>>) -> bool {
         let now = Instant::now();
         let mut buckets = self.buckets.lock();
         let bucket = buckets
@@ -78,7 +78,7 @@ impl PointReads {
     /// Records a read. Returns the object count, if any, up to which lists of the whole resource cost no more
     /// than a request for each counted read. Simultaneous reads would need fewer probes than that, so the
     /// rule favors few requests over little CPU time.
-    pub fn record_read(&self, namespace: Option<&Arc<str>>) -> Option<usize> {
+    pub(crate) fn record_read(&self, namespace: Option<&Arc<str>>) -> Option<usize> {
         let now = Instant::now();
         let namespace = namespace.map(|namespace| fnv1a64(namespace.as_bytes()));
         let mut counted = self.counted.lock();
@@ -99,7 +99,7 @@ impl PointReads {
 
     /// Counts the mirror's objects with `count`. That queries every shard, so reads that share a list share
     /// the count.
-    pub async fn object_count(&self, count: impl Future<Output = Option<usize>>) -> Option<usize> {
+    pub(crate) async fn object_count(&self, count: impl Future<Output = Option<usize>>) -> Option<usize> {
         let shared = {
             let mut size = self.size.lock();
             if size.get().is_some_and(|cached| cached.at.elapsed() >= COUNT_TTL) {

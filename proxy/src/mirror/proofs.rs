@@ -20,7 +20,7 @@ const LATENCY_BUCKETS: [f64; 12] = [0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 
 
 /// The default proof timeout, which is how long kube-apiserver waits for its own cache. Proofs are slowest under
 /// load, when a fallback would add most to that load.
-pub const PROOF_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const PROOF_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The shortest time between two comparisons of a large collection for lone reads. Each costs upstream most of a list
 /// of whole objects, and a catch-up nearly nothing.
@@ -36,7 +36,7 @@ struct Label {
 
 /// The method that proved freshness.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Proof {
+pub(crate) enum Proof {
     /// The mirror reached, unaided, a revision that upstream returned after the request arrived.
     Revision,
     /// The mirror's content of the scope matched upstream's.
@@ -51,7 +51,7 @@ pub enum Proof {
 
 /// The outcome of a request that needed a proof.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum ProofOutcome {
+pub(crate) enum ProofOutcome {
     /// The mirror serves the request.
     Proved(Proof),
     /// The proof timed out and the request is passed through.
@@ -62,14 +62,14 @@ pub enum ProofOutcome {
 
 /// Proof metrics by resource. Clones share the values.
 #[derive(Clone, Debug)]
-pub struct ProofMetrics {
+pub(crate) struct ProofMetrics {
     proofs: Family<Label, Counter>,
     seconds: Family<Label, Histogram, fn() -> Histogram>,
 }
 
 /// The proof metrics and timeout of one mirror.
 #[derive(Clone, Debug)]
-pub struct Proofs {
+pub(crate) struct Proofs {
     metrics: ProofMetrics,
     resource: String,
     timeout: Duration,
@@ -83,12 +83,12 @@ pub(crate) struct ProofGuard(Arc<AtomicUsize>);
 
 impl Proof {
     /// The value in metric labels and in the `Weir-Answered-By` header.
-    pub fn label(self) -> &'static str {
+    pub(crate) fn label(self) -> &'static str {
         self.answered_by().trim_start_matches("mirror; ")
     }
 
     /// The value of the header `Weir-Answered-By`.
-    pub fn answered_by(self) -> &'static str {
+    pub(crate) fn answered_by(self) -> &'static str {
         match self {
             Self::Revision => "mirror; revision",
             Self::Comparison => "mirror; comparison",
@@ -120,7 +120,7 @@ impl Default for ProofMetrics {
 
 impl ProofMetrics {
     /// Registers the metrics.
-    pub fn register(&self, registry: &mut Registry) {
+    pub(crate) fn register(&self, registry: &mut Registry) {
         let Self { proofs, seconds } = self;
         registry.register("proofs", "Requests that needed a proof of freshness, by outcome", proofs.clone());
         registry.register(
@@ -131,7 +131,7 @@ impl ProofMetrics {
     }
 
     /// The metrics for `resource`, and the `timeout` of its proofs.
-    pub fn of(&self, resource: &GroupResource, timeout: Duration) -> Proofs {
+    pub(crate) fn of(&self, resource: &GroupResource, timeout: Duration) -> Proofs {
         Proofs {
             metrics: self.clone(),
             resource: resource.to_string(),
@@ -144,7 +144,7 @@ impl ProofMetrics {
 
 impl Proofs {
     /// The proof timeout, after which the request is passed through.
-    pub fn timeout(&self) -> Duration {
+    pub(crate) fn timeout(&self) -> Duration {
         self.timeout
     }
 
@@ -165,7 +165,7 @@ impl Proofs {
     }
 
     /// Records a request's outcome and how long it waited for a proof.
-    pub fn record(&self, outcome: ProofOutcome, activity: Activity, waited: Duration) {
+    pub(crate) fn record(&self, outcome: ProofOutcome, activity: Activity, waited: Duration) {
         let label = Label { resource: self.resource.clone(), proof: outcome.label(), pace: activity.label() };
         self.metrics.proofs.get_or_create(&label).inc();
         self.metrics.seconds.get_or_create(&label).observe(waited.as_secs_f64());

@@ -14,15 +14,10 @@ use weir_core::resource::Family;
 use weir_core::{GroupResource, GroupVersionResource, MirrorId, WindowBounds};
 use weir_daemon::Lifecycle;
 use weir_proto::session::UnmirroredReason;
-use weir_shard_node::assembly::Assembly;
-use weir_shard_node::feed::discovery::DescribeError;
-use weir_shard_node::feed::freshness::tick::TickNamespace;
-use weir_shard_node::feed::metrics::FeedMetrics;
-use weir_shard_node::feed_registry::configured::{self, StartupRetries};
-use weir_shard_node::feed_registry::starting::{self, DiscoveryError};
-use weir_shard_node::liveness::probe::UpstreamProbe;
-use weir_shard_node::mirror_status::LastContact;
-use weir_shard_node::{Running, Supervised};
+use weir_shard_node::{
+    Assembly, DescribeError, DiscoveryError, FeedMetrics, LastContact, Running, StartupRetries, Supervised,
+    TickNamespace, UpstreamProbe, describe, mirrorable, version_to_load, warn_of_forbidden,
+};
 use weir_upstream::Upstream;
 
 use super::consistency::counts::CheckMetrics;
@@ -159,7 +154,7 @@ impl Started {
 
 impl MirrorState {
     /// Waits until the mirror is loaded, refused or over. An emptied mirror counts as loading.
-    pub async fn loaded(state: &mut watch::Receiver<Self>) {
+    pub(crate) async fn loaded(state: &mut watch::Receiver<Self>) {
         // A closed channel means that the mirror is over.
         let _ = state.wait_for(|state| !matches!(state, Self::Loading)).await;
         let state = state.borrow().clone();
@@ -288,7 +283,7 @@ impl Mirrors {
     }
 
     /// Whether the resource may be mirrored.
-    pub fn allows(&self, resource: &GroupVersionResource) -> bool {
+    pub(crate) fn allows(&self, resource: &GroupVersionResource) -> bool {
         self.options.policy.allows(resource)
     }
 
@@ -308,7 +303,7 @@ impl Mirrors {
     }
 
     /// Whether the mirror's last start failed. Calling this counts as use, which keeps the retries going.
-    pub fn is_refused(&self, id: &MirrorId) -> bool {
+    pub(crate) fn is_refused(&self, id: &MirrorId) -> bool {
         let refused =
             self.running.get(id).filter(|entry| matches!(*entry.state.borrow(), MirrorState::Refused));
         // Take and drop a usage guard, only to reset the idle time.
@@ -327,7 +322,7 @@ impl Mirrors {
     }
 
     /// Records a list of a resource without a mirror, and returns whether a mirror is now worthwhile.
-    pub fn record_list(&self, id: &MirrorId) -> bool {
+    pub(crate) fn record_list(&self, id: &MirrorId) -> bool {
         self.demand.record(id)
     }
 
@@ -382,13 +377,13 @@ impl Mirrors {
     ) -> Result<(), StartError> {
         let mut retries = StartupRetries::default();
         let mut starting = Vec::new();
-        for named in configured::mirrorable(named) {
+        for named in mirrorable(named) {
             match retries.run(&named.resource, || self.discover(named, representation)).await {
                 Ok(id) => {
                     self.get_or_start_configured(&id);
                     starting.push(id);
                 }
-                Err(error) if error.is_forbidden() => configured::warn_of_forbidden(&named.resource, &error),
+                Err(error) if error.is_forbidden() => warn_of_forbidden(&named.resource, &error),
                 Err(source) => return Err(StartError::Describe { resource: named.resource.clone(), source }),
             }
         }
@@ -432,8 +427,8 @@ impl Mirrors {
         named: &NamedResource,
         representation: Representation,
     ) -> Result<MirrorId, DiscoveryError> {
-        let id = configured::version_to_load(&self.upstream, named).await?.mirrored_as(representation);
-        starting::describe(&self.upstream, &id).await?;
+        let id = version_to_load(&self.upstream, named).await?.mirrored_as(representation);
+        describe(&self.upstream, &id).await?;
         Ok(id)
     }
 }

@@ -13,17 +13,17 @@ const MAX_COUNTS: NonZeroUsize = NonZeroUsize::new(1_024).expect("not zero");
 
 /// The remaining counts of paginated lists in progress.
 #[derive(Debug)]
-pub struct RemainingCounts(Mutex<LruCache<(History, PageStart), usize>>);
+pub(crate) struct RemainingCounts(Mutex<LruCache<(History, PageStart), usize>>);
 
 /// The start of a list's next page.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct PageStart {
+pub(crate) struct PageStart {
     /// The revision of the list.
-    pub at: ResourceVersion,
+    pub(crate) at: ResourceVersion,
     /// The namespace listed, or all of them.
-    pub namespace: Option<Arc<str>>,
+    pub(crate) namespace: Option<Arc<str>>,
     /// The lowest key that the next page may hold.
-    pub from: Arc<str>,
+    pub(crate) from: Arc<str>,
 }
 
 impl Default for RemainingCounts {
@@ -34,7 +34,7 @@ impl Default for RemainingCounts {
 
 impl RemainingCounts {
     /// The cached number of objects from `start` on, in the first history.
-    pub fn get(&self, start: &PageStart) -> Option<usize> {
+    pub(crate) fn get(&self, start: &PageStart) -> Option<usize> {
         self.get_in(History::FIRST, start.clone())
     }
 
@@ -43,7 +43,7 @@ impl RemainingCounts {
     }
 
     /// Caches the number of objects from `start` on, in the first history.
-    pub fn insert(&self, start: PageStart, count: usize) {
+    pub(crate) fn insert(&self, start: PageStart, count: usize) {
         self.insert_in(History::FIRST, start, count);
     }
 
@@ -52,7 +52,7 @@ impl RemainingCounts {
     }
 
     /// Evicts all counts.
-    pub fn clear(&self) {
+    pub(crate) fn clear(&self) {
         self.0.lock().clear();
     }
 }

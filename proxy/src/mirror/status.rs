@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use weir_core::mirror::Health;
-use weir_shard_node::mirror_status::{MirrorPhase, MirrorStatus};
+use weir_shard_node::{MirrorPhase, MirrorStatus};
 
 use super::registry::{Entry, MirrorState, Mirrors};
 

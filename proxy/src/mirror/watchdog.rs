@@ -11,10 +11,7 @@ use weir_core::MirrorId;
 use weir_core::mirror::Health;
 use weir_daemon::aligned_interval;
 use weir_proto::liveness::FeedReport;
-use weir_shard_node::feed::handle::FeedHandle;
-use weir_shard_node::liveness::probe::UpstreamProbe;
-use weir_shard_node::liveness::{Content, Liveness, Observation};
-use weir_shard_node::mirror_status::LastContact;
+use weir_shard_node::{Content, FeedHandle, LastContact, Liveness, Observation, UpstreamProbe};
 
 use crate::hub::fanout::Fanout;
 use crate::peers::Peers;

@@ -102,7 +102,7 @@ pub struct RequestRecord {
 
 impl Source {
     /// The value of the label `source`.
-    pub fn label(self) -> &'static str {
+    pub(crate) fn label(self) -> &'static str {
         match self {
             Self::Mirror => "mirror",
             Self::Passed(reason) => reason.label(),

@@ -16,7 +16,7 @@ use weir_upstream::ForwardedBody;
 
 /// The body of an upstream response or of weir's own error.
 #[derive(Debug)]
-pub struct PassedBody {
+pub(crate) struct PassedBody {
     /// Frames that were read ahead.
     buffered: VecDeque<Frame<Bytes>>,
     rest: Source,

@@ -38,13 +38,13 @@ pub(super) struct Ends {
 /// The permits of a client connection. Each request carries a clone, because an upgrade turns the connection
 /// into a tunnel that must keep them.
 #[derive(Clone, Debug)]
-pub struct ConnectionPermits {
+pub(crate) struct ConnectionPermits {
     _permits: Arc<dyn Any + Send + Sync>,
 }
 
 impl ConnectionPermits {
     /// Keeps `permits` alive until the last clone is dropped.
-    pub fn new(permits: impl Any + Send + Sync) -> Self {
+    pub(crate) fn new(permits: impl Any + Send + Sync) -> Self {
         Self { _permits: Arc::new(permits) }
     }
 }

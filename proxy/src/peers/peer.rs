@@ -5,7 +5,7 @@
 //! replicas.
 
 mod outgoing;
-pub mod remote;
+pub(crate) mod remote;
 mod session;
 
 use std::collections::HashMap;
@@ -31,7 +31,6 @@ use weir_proto::{Encoded, ProtocolError, wire};
 
 use self::outgoing::Outgoing;
 use self::remote::RemoteMirror;
-pub use self::session::SessionError;
 use crate::replica_rule::response_time::ResponseTime;
 
 /// A remote shard node.
@@ -104,7 +103,7 @@ impl Peer {
     }
 
     /// The node's ID, which is never reused.
-    pub fn index(&self) -> usize {
+    pub(crate) fn index(&self) -> usize {
         self.index
     }
 
@@ -119,7 +118,7 @@ impl Peer {
     }
 
     /// The number of messages received.
-    pub fn messages_received(&self) -> u64 {
+    pub(crate) fn messages_received(&self) -> u64 {
         self.received.load(Ordering::Relaxed)
     }
 
@@ -154,7 +153,7 @@ impl Peer {
 
     /// Returns this node's replica of a mirror, attaching it if necessary. `wake` is notified when it has
     /// messages.
-    pub fn mirror(self: &Arc<Self>, id: &MirrorId, wake: &Arc<Notify>) -> Arc<RemoteMirror> {
+    pub(crate) fn mirror(self: &Arc<Self>, id: &MirrorId, wake: &Arc<Notify>) -> Arc<RemoteMirror> {
         let mut state = self.state.lock();
         if let Some(mirror) = state.mirrors.get(id) {
             return mirror.clone();
@@ -166,7 +165,7 @@ impl Peer {
     }
 
     /// Detaches a mirror that the proxy no longer needs.
-    pub fn detach(&self, id: &MirrorId) {
+    pub(crate) fn detach(&self, id: &MirrorId) {
         let mut state = self.state.lock();
         state.mirrors.remove(id);
         let number = state.numbers.iter().find(|(_, mirror)| mirror.id() == id);
@@ -215,7 +214,7 @@ impl Peer {
     }
 
     /// The client for proofs, on the bulk connection.
-    pub async fn feed(&self) -> Result<FeedClient<Channel>, DialError> {
+    pub(crate) async fn feed(&self) -> Result<FeedClient<Channel>, DialError> {
         let client = FeedClient::new(self.bulk_channel().await?);
         Ok(client.max_decoding_message_size(MAX_RESPONSE_BYTES))
     }

@@ -13,8 +13,8 @@ use futures_util::Stream;
 use http_body::{Body, Frame, SizeHint};
 use weir_upstream::BoxError;
 
-pub use self::guarded::GuardedBody;
-pub use self::segments::Segments;
+pub(crate) use self::guarded::GuardedBody;
+pub(crate) use self::segments::Segments;
 use crate::audit::context::AuditContext;
 use crate::auth::WatchGrant;
 use crate::flow_control::RequestGuard;
@@ -23,13 +23,13 @@ use crate::mirror::UsageGuard;
 use crate::passthrough::PassedBody;
 
 /// A stream of data.
-pub type DataStream = Pin<Box<dyn Stream<Item = Result<Segments, BoxError>> + Send>>;
+pub(crate) type DataStream = Pin<Box<dyn Stream<Item = Result<Segments, BoxError>> + Send>>;
 
 /// The next frame of a body, or its end.
 pub(crate) type NextFrame = Option<Result<Frame<Segments>, BoxError>>;
 
 /// A response body.
-pub enum ProxyBody {
+pub(crate) enum ProxyBody {
     /// A complete body in memory.
     Full(Option<Bytes>),
     /// A streamed body. An error aborts the response in a way that the client can detect.
@@ -42,13 +42,13 @@ pub enum ProxyBody {
 
 /// The guards that a streamed body holds until it ends.
 #[derive(Debug, Default)]
-pub struct BodyGuards {
+pub(crate) struct BodyGuards {
     /// Marks the mirror as in use.
-    pub mirror: Option<UsageGuard>,
+    pub(crate) mirror: Option<UsageGuard>,
     /// The watch grant. Losing it ends the body between two chunks.
-    pub grant: Option<WatchGrant>,
+    pub(crate) grant: Option<WatchGrant>,
     /// The audit context, which logs the end of the response when dropped.
-    pub audit: Option<Box<AuditContext>>,
+    pub(crate) audit: Option<Box<AuditContext>>,
 }
 
 /// The extension of a response that lasts as long as its client likes, such as a watch or a log.
@@ -69,22 +69,22 @@ impl LongRunning {
 
 impl ProxyBody {
     /// Creates a complete body.
-    pub fn full(bytes: impl Into<Bytes>) -> Self {
+    pub(crate) fn full(bytes: impl Into<Bytes>) -> Self {
         Self::Full(Some(bytes.into()))
     }
 
     /// Creates an empty body.
-    pub fn none() -> Self {
+    pub(crate) fn none() -> Self {
         Self::Full(None)
     }
 
     /// Creates a streamed body.
-    pub fn stream(stream: impl Stream<Item = Result<Segments, BoxError>> + Send + 'static) -> Self {
+    pub(crate) fn stream(stream: impl Stream<Item = Result<Segments, BoxError>> + Send + 'static) -> Self {
         Self::Stream(Box::pin(stream), BodyGuards::default())
     }
 
     /// Attaches guards to a streamed body. Other bodies are returned unchanged.
-    pub fn with_guards(self, guards: impl FnOnce() -> BodyGuards) -> Self {
+    pub(crate) fn with_guards(self, guards: impl FnOnce() -> BodyGuards) -> Self {
         match self {
             Self::Stream(stream, _) => Self::Stream(stream, guards()),
             other => other,
@@ -92,7 +92,7 @@ impl ProxyBody {
     }
 
     /// Attaches an audit context to a streamed body. For other bodies, logs completion immediately.
-    pub fn with_audit(self, audit: AuditContext) -> Self {
+    pub(crate) fn with_audit(self, audit: AuditContext) -> Self {
         match self {
             Self::Stream(stream, guards) => {
                 Self::Stream(stream, BodyGuards { audit: Some(Box::new(audit)), ..guards })

@@ -53,7 +53,7 @@ pub(crate) fn set_headers(headers: &mut HeaderMap) {
 
 /// Compresses a body that exceeds 128 KiB, and returns whether it did. A streamed body is first read up to
 /// that size.
-pub async fn compress(body: ProxyBody) -> (ProxyBody, bool) {
+pub(crate) async fn compress(body: ProxyBody) -> (ProxyBody, bool) {
     let (chunks, guards) = match body {
         ProxyBody::Full(Some(bytes)) if bytes.len() > GZIP_ABOVE_BYTES => {
             (stream::iter([Ok(bytes.into())]).boxed(), BodyGuards::default())

@@ -11,7 +11,7 @@ use crate::shards::item::{Item, items_of};
 use crate::shards::snapshot::Snapshot;
 
 /// The objects for a watch's initial events, in key order.
-pub enum InitialEvents {
+pub(crate) enum InitialEvents {
     /// A snapshot of the mirror.
     Mirror(Box<Snapshot>),
     /// An upstream list, in place of a proof of freshness.
@@ -20,7 +20,7 @@ pub enum InitialEvents {
 
 impl InitialEvents {
     /// The next batch of objects. Empty at the end.
-    pub async fn next(&mut self) -> Result<Vec<Arc<Object>>, BoxError> {
+    pub(crate) async fn next(&mut self) -> Result<Vec<Arc<Object>>, BoxError> {
         match self {
             Self::Mirror(snapshot) => Ok(snapshot.next_batch().await?),
             // Boxed, or each chunk from a mirror would allocate the space of an upstream request.

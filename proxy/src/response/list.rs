@@ -30,20 +30,20 @@ const MAX_COPIED_BYTES: usize = 32 << 10;
 
 /// A list's metadata.
 #[derive(Clone, Debug)]
-pub struct ListMeta {
+pub(crate) struct ListMeta {
     /// The list's resourceVersion.
-    pub at: ResourceVersion,
+    pub(crate) at: ResourceVersion,
     /// The continue token. Empty on the last page.
-    pub continue_token: String,
+    pub(crate) continue_token: String,
     /// `remainingItemCount`, in the cases where upstream sets it.
-    pub remaining: Option<usize>,
+    pub(crate) remaining: Option<usize>,
     /// The shard selector that was applied, in its canonical form.
-    pub shard: Option<String>,
+    pub(crate) shard: Option<String>,
 }
 
 /// The source of a list's items.
 #[derive(Debug)]
-pub enum ListItems {
+pub(crate) enum ListItems {
     /// A page, read in advance because the continue token precedes the items.
     Page(Vec<Arc<Object>>),
     /// The rest of a snapshot, read while it is sent.
@@ -91,7 +91,7 @@ enum ListBodyError {
 }
 
 /// Builds the response body for one object.
-pub fn object(spec: &MirrorSpec, object: &Object, format: ResponseFormat) -> ProxyBody {
+pub(crate) fn object(spec: &MirrorSpec, object: &Object, format: ResponseFormat) -> ProxyBody {
     let mut segments = match format.representation.format() {
         Format::Json => json::object(spec, object),
         Format::Protobuf => protobuf::object(spec, object),

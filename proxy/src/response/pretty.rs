@@ -7,7 +7,7 @@ use super::body::Segments;
 
 /// Indents compact JSON that is split at arbitrary points.
 #[derive(Clone, Debug, Default)]
-pub struct Indenter {
+pub(crate) struct Indenter {
     depth: usize,
     in_string: bool,
     is_escaped: bool,
@@ -17,7 +17,7 @@ pub struct Indenter {
 
 impl Indenter {
     /// Indents the next chunk.
-    pub fn indent(&mut self, segments: &Segments) -> Bytes {
+    pub(crate) fn indent(&mut self, segments: &Segments) -> Bytes {
         let mut out = Vec::with_capacity(segments.len() * 3 / 2);
         for part in segments.parts() {
             part.iter().for_each(|byte| self.write(*byte, &mut out));

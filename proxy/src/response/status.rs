@@ -15,11 +15,11 @@ use crate::mirror::proofs::Proof;
 use crate::request;
 
 /// The header that names the source of a response.
-pub const ANSWERED_BY: &str = "weir-answered-by";
+pub(crate) const ANSWERED_BY: &str = "weir-answered-by";
 const ANSWERED_BY_NAME: HeaderName = HeaderName::from_static(ANSWERED_BY);
 
 /// Builds a response from a mirror for an authorized caller. The proof, if any, is named in [`ANSWERED_BY`].
-pub fn mirror_response(
+pub(crate) fn mirror_response(
     _permit: &Permit,
     body: ProxyBody,
     content_type: &'static str,
@@ -36,7 +36,7 @@ pub fn mirror_response(
 }
 
 /// Builds the error response for a Status, in the encoding that the request negotiates.
-pub fn error_response(parts: &Parts, status: &Status) -> Response<ProxyBody> {
+pub(crate) fn error_response(parts: &Parts, status: &Status) -> Response<ProxyBody> {
     let query = Query::parse(parts.uri.query().unwrap_or_default());
     let encoding = request::negotiation_inputs(parts, &query)
         .map_or(Encoding::Json, |inputs| accept::negotiate_error(&inputs));
@@ -65,7 +65,7 @@ pub(crate) fn failed_watch(status: &Status) -> Response<ProxyBody> {
 }
 
 /// Builds the 504 for a request that exceeded its `timeout`. Like upstream's, it is always `text/plain`.
-pub fn deadline_exceeded() -> Response<ProxyBody> {
+pub(crate) fn deadline_exceeded() -> Response<ProxyBody> {
     let mut response = Response::new(ProxyBody::full(DEADLINE_BODY));
     *response.status_mut() = StatusCode::GATEWAY_TIMEOUT;
     set_common_headers(&mut response, HeaderValue::from_static("text/plain; charset=utf-8"));

@@ -32,27 +32,27 @@ use crate::hub::Coding;
 use crate::hub::follow::{FromHub, HubFollower, Next};
 use crate::merge::End;
 use crate::mirror::segment_cache::{Framing, MirrorSegments};
-pub use frames::EventEncoder;
+pub(crate) use frames::EventEncoder;
 
 /// The size from which it pays to compress a run of events that several watches send.
 const MIN_COMPRESSED_RUN: usize = 512;
 
 /// The contents and deadline of a watch.
-pub struct WatchPlan {
+pub(crate) struct WatchPlan {
     /// The event encoder.
-    pub frames: EventEncoder,
+    pub(crate) frames: EventEncoder,
     /// The source of initial events, if any.
-    pub initial: Option<InitialEvents>,
+    pub(crate) initial: Option<InitialEvents>,
     /// Whether a bookmark marks the end of the initial events.
-    pub has_end_bookmark: bool,
+    pub(crate) has_end_bookmark: bool,
     /// The source of subsequent events.
-    pub follower: HubFollower,
+    pub(crate) follower: HubFollower,
     /// The bookmark template, if the client allows bookmarks.
-    pub bookmarks: Option<BookmarkTemplate>,
+    pub(crate) bookmarks: Option<BookmarkTemplate>,
     /// The time at which the watch ends.
-    pub deadline: Instant,
+    pub(crate) deadline: Instant,
     /// The drain deadline, which ends the watch at shutdown.
-    pub drain_deadline: DrainDeadline,
+    pub(crate) drain_deadline: DrainDeadline,
 }
 
 /// A watch that is being sent.
@@ -348,7 +348,7 @@ fn apply_coding(chunk: Segments, coding: Coding) -> Segments {
 }
 
 /// A single ERROR event, after which the watch ends.
-pub fn error(spec: &MirrorSpec, status: &Status) -> ProxyBody {
+pub(crate) fn error(spec: &MirrorSpec, status: &Status) -> ProxyBody {
     ProxyBody::full(EventEncoder::new(spec).error(status))
 }
 

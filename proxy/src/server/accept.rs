@@ -104,7 +104,7 @@ pub(super) struct GaugedPermit {
 
 /// Connection metrics. Clones share the values.
 #[derive(Clone, Debug, Default)]
-pub struct ConnectionMetrics {
+pub(crate) struct ConnectionMetrics {
     connections: Gauge,
     handshakes: Gauge,
     full: Counter,
@@ -293,7 +293,7 @@ impl Drop for GaugedPermit {
 
 impl ConnectionMetrics {
     /// Registers the metrics.
-    pub fn register(&self, registry: &mut Registry) {
+    pub(crate) fn register(&self, registry: &mut Registry) {
         let connections = "Open client connections, plus one for the pending accept";
         registry.register("client_connections", connections, self.connections.clone());
         let handshakes = "TLS handshakes in flight, plus one for the pending accept";

@@ -138,7 +138,7 @@ mod tests {
     use futures_util::future::join_all;
     use weir_core::WindowBounds;
     use weir_core::message::{FeedMessage, ListChunk, ListId};
-    use weir_shard_node::shard::cell::ShardCell;
+    use weir_shard_node::ShardCell;
 
     use super::*;
     use crate::merge::NodeIndex;

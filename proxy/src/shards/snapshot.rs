@@ -44,7 +44,7 @@ pub struct Snapshot {
 }
 
 /// The number of leading objects that form one batch.
-pub fn batch_of<'a>(objects: impl Iterator<Item = &'a Arc<Object>>) -> usize {
+pub(crate) fn batch_of<'a>(objects: impl Iterator<Item = &'a Arc<Object>>) -> usize {
     let mut bytes = 0;
     let fits = |object: &&Arc<Object>| {
         let has_room = bytes < MAX_BATCH_BYTES;
@@ -79,7 +79,7 @@ impl Snapshot {
     }
 
     /// The revision.
-    pub fn at(&self) -> ResourceVersion {
+    pub(crate) fn at(&self) -> ResourceVersion {
         self.at
     }
 
@@ -95,7 +95,7 @@ impl Snapshot {
     }
 
     /// The next batch of objects in key order. Empty at the end.
-    pub async fn next_batch(&mut self) -> Result<Vec<Arc<Object>>, ShardReadError> {
+    pub(crate) async fn next_batch(&mut self) -> Result<Vec<Arc<Object>>, ShardReadError> {
         let items = self.next_item_batch().await?;
         self.objects(items).await
     }
@@ -242,7 +242,7 @@ mod tests {
     use weir_core::WindowBounds;
     use weir_core::message::{FeedMessage, ListChunk, ListId};
     use weir_core::object::ObjectSchema;
-    use weir_shard_node::shard::cell::ShardCell;
+    use weir_shard_node::ShardCell;
 
     use super::*;
 

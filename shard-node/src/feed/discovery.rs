@@ -136,7 +136,7 @@ impl VersionInfo {
 
 /// The version of a resource that upstream prefers: the group's preferred version, or else the first one that
 /// has the resource.
-pub async fn preferred(
+pub(crate) async fn preferred(
     connection: &Connection,
     resource: &GroupResource,
 ) -> Result<GroupVersionResource, DescribeError> {
@@ -170,7 +170,7 @@ async fn find_resource(
 }
 
 /// Discovers everything that a feed needs to know before it reads a resource.
-pub async fn describe(connection: &Connection, id: &MirrorId) -> Result<MirrorSpec, DescribeError> {
+pub(crate) async fn describe(connection: &Connection, id: &MirrorId) -> Result<MirrorSpec, DescribeError> {
     let resource = &id.resource;
     let group_resource = resource.group_resource();
     let api_resource = find_resource(connection, resource)
@@ -201,7 +201,7 @@ pub async fn describe(connection: &Connection, id: &MirrorId) -> Result<MirrorSp
 
 /// Tries an empty list and watch of the mirror, because upstream may not support the encoding or may forbid
 /// either verb. This is separate from [`describe`], which needs no permission to read the resource.
-pub async fn try_reading(connection: &Connection, spec: &MirrorSpec) -> Result<(), DescribeError> {
+pub(crate) async fn try_reading(connection: &Connection, spec: &MirrorSpec) -> Result<(), DescribeError> {
     let id = &spec.id;
     let list = verify::empty_list(spec);
     let is_encoded = match id.representation.has_columns() {

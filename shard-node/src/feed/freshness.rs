@@ -10,8 +10,8 @@
 pub(crate) mod differences;
 mod policy;
 pub(crate) mod probe;
-pub mod scope;
-pub mod tick;
+pub(crate) mod scope;
+pub(crate) mod tick;
 pub(crate) mod waiters;
 
 use std::collections::HashSet;
@@ -31,7 +31,7 @@ use weir_upstream::Connection;
 
 use self::policy::ProbePolicy;
 use self::probe::Probe;
-pub use self::probe::ProbeResponse;
+pub(crate) use self::probe::ProbeResponse;
 use self::scope::{Detail, ScopeContent};
 use self::tick::Tick;
 use self::waiters::{Arrivals, MAX_WAITERS, ProbeRequest, ProbeTopic, Waiters};
@@ -51,13 +51,13 @@ const MAX_RETRY_AFTER: Duration = Duration::from_secs(30);
 
 /// The callers' half of the probe channel.
 #[derive(Clone, Debug)]
-pub struct ProbeClient {
+pub(crate) struct ProbeClient {
     requests: mpsc::Sender<ProbeRequest>,
     tick: Option<Arc<Tick>>,
 }
 
 /// The feed's half of the probe channel, which batches callers and sends the probes.
-pub struct Prober {
+pub(crate) struct Prober {
     requests: mpsc::Receiver<ProbeRequest>,
     waiters: Waiters,
     in_flight: FuturesUnordered<InFlightProbe>,
@@ -72,7 +72,7 @@ pub struct Prober {
 type InFlightProbe = Pin<Box<dyn Future<Output = Result<ProbeResponse, WatchError>> + Send>>;
 
 /// Creates both halves of the probe channel, for a mirror with or without a tick.
-pub fn probe_channel(tick: Option<Tick>) -> (ProbeClient, Prober) {
+pub(crate) fn probe_channel(tick: Option<Tick>) -> (ProbeClient, Prober) {
     let (sender, requests) = mpsc::channel(MAX_WAITERS);
     let tick = tick.map(Arc::new);
     let client = ProbeClient { requests: sender, tick: tick.clone() };
@@ -92,7 +92,7 @@ impl ProbeClient {
     /// Returns upstream's newest revision, from a probe sent after this call started. `None` if the feed has
     /// no connection, loses it, or has too many callers. With `catch_up`, the feed also advances to that
     /// revision.
-    pub async fn newest(&self, catch_up: bool) -> Option<ResourceVersion> {
+    pub(crate) async fn newest(&self, catch_up: bool) -> Option<ResourceVersion> {
         self.request(|reply| ProbeRequest::Newest { reply, catch_up, can_wait: true }).await
     }
 
@@ -103,7 +103,7 @@ impl ProbeClient {
 
     /// Returns the content of a scope at upstream's newest revision, from a probe sent after this call
     /// started. `None` as for [`ProbeClient::newest`], or if the scope is too large to compare.
-    pub async fn scope(&self, scope: Scope, detail: Detail) -> Option<Arc<ScopeContent>> {
+    pub(crate) async fn scope(&self, scope: Scope, detail: Detail) -> Option<Arc<ScopeContent>> {
         self.sized_scope(scope, detail, None).await
     }
 
@@ -120,7 +120,7 @@ impl ProbeClient {
     /// Returns the revision of a tick sent after this call started. Once the feed reaches it, the feed has
     /// every write that was acknowledged before the call. `None` as for [`ProbeClient::newest`], or if ticks
     /// are unavailable.
-    pub async fn tick(&self) -> Option<ResourceVersion> {
+    pub(crate) async fn tick(&self) -> Option<ResourceVersion> {
         if !self.can_tick() {
             return None;
         }
@@ -128,7 +128,7 @@ impl ProbeClient {
     }
 
     /// Whether ticks are enabled and none has failed recently.
-    pub fn can_tick(&self) -> bool {
+    pub(crate) fn can_tick(&self) -> bool {
         self.tick.as_ref().is_some_and(|tick| tick.is_available())
     }
 
@@ -141,7 +141,7 @@ impl ProbeClient {
 
 impl Prober {
     /// Accepts callers and sends their probes, until one completes. Cancel safe.
-    pub async fn next(
+    pub(crate) async fn next(
         &mut self,
         connection: &Arc<Connection>,
         spec: &Arc<MirrorSpec>,
@@ -175,7 +175,7 @@ impl Prober {
     }
 
     /// Rejects all waiting callers, because the feed has lost its connection.
-    pub fn refuse(&mut self) {
+    pub(crate) fn refuse(&mut self) {
         self.waiters.clear();
         self.in_flight.clear();
         self.failing_since = None;
@@ -184,7 +184,7 @@ impl Prober {
     }
 
     /// Rejects all callers until dropped, while the feed cannot send probes.
-    pub async fn refuse_for_now(&mut self) {
+    pub(crate) async fn refuse_for_now(&mut self) {
         self.refuse();
         while self.requests.recv().await.is_some() {}
         std::future::pending::<()>().await;

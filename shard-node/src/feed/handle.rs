@@ -72,7 +72,7 @@ pub struct FeedHandle {
 impl FeedHandle {
     /// Creates an empty feed. Its reflector serves the probes sent through `probes`.
     /// The mirror's earlier feeds may have used the same `counters`.
-    pub fn new(probes: ProbeClient, counters: FeedCounters, bounds: RingBounds) -> Self {
+    pub(crate) fn new(probes: ProbeClient, counters: FeedCounters, bounds: RingBounds) -> Self {
         Self {
             probes,
             ring: Mutex::new(Ring::new(bounds)),
@@ -97,7 +97,7 @@ impl FeedHandle {
     }
 
     /// The feed's counters.
-    pub fn counters(&self) -> &FeedCounters {
+    pub(crate) fn counters(&self) -> &FeedCounters {
         &self.counters
     }
 
@@ -150,20 +150,20 @@ impl FeedHandle {
     }
 
     /// Subscribes or resubscribes from a position. The reflector fetches whatever the ring no longer holds.
-    pub fn subscribe(&self, id: SubscriberId, position: ResumePosition) {
+    pub(crate) fn subscribe(&self, id: SubscriberId, position: ResumePosition) {
         self.update_ring(|ring| ring.subscribe(id, position));
         // The subscriber may have stopped reading a list or backfill, which makes room.
         self.room_freed.notify_waiters();
     }
 
     /// Removes a subscriber, so that no list or backfill waits for it.
-    pub fn unsubscribe(&self, id: SubscriberId) {
+    pub(crate) fn unsubscribe(&self, id: SubscriberId) {
         self.update_ring(|ring| ring.unsubscribe(id));
         self.room_freed.notify_waiters();
     }
 
     /// Waits for a subscriber's next message. Cancel safe.
-    pub async fn next(&self, id: SubscriberId) -> RingPoll {
+    pub(crate) async fn next(&self, id: SubscriberId) -> RingPoll {
         let mut changed = self.changed.subscribe();
         loop {
             changed.mark_unchanged();
@@ -212,7 +212,7 @@ impl FeedHandle {
     }
 
     /// Lists the current content of a scope upstream; see [`ProbeClient::scope`].
-    pub async fn scope(&self, scope: Scope, detail: Detail) -> Option<Arc<ScopeContent>> {
+    pub(crate) async fn scope(&self, scope: Scope, detail: Detail) -> Option<Arc<ScopeContent>> {
         self.sized_scope(scope, detail, None).await
     }
 
@@ -262,7 +262,7 @@ impl FeedHandle {
     // --- memory
 
     /// The bytes received so far of list pages that are still being read.
-    pub fn unfinished_page_bytes(&self) -> usize {
+    pub(crate) fn unfinished_page_bytes(&self) -> usize {
         self.page_bytes.get()
     }
 
@@ -289,7 +289,7 @@ impl FeedHandle {
     // --- shutdown
 
     /// Drops all subscribers, because the feed has stopped.
-    pub fn end(&self) {
+    pub(crate) fn end(&self) {
         self.update_ring(Ring::end);
     }
 

@@ -23,14 +23,14 @@ use self::memory::PageBytes;
 use super::request::{self, RequestError};
 
 /// The initial number of objects per page, and the size of the chunks passed to subscribers.
-pub const PAGE_SIZE: usize = weir_core::mirror::FEED_PAGE_SIZE;
+pub(crate) const PAGE_SIZE: usize = weir_core::mirror::FEED_PAGE_SIZE;
 /// The factor by which the page size grows after a list has expired, and the largest page size.
 const PAGE_GROWTH_FACTOR: usize = 10;
 const MAX_PAGE_SIZE: usize = 500_000;
 
 /// The reason why a list failed.
 #[derive(Debug, thiserror::Error)]
-pub enum ListingError {
+pub(crate) enum ListingError {
     /// The request failed.
     #[error(transparent)]
     Request(#[from] RequestError),
@@ -59,18 +59,18 @@ pub(super) struct PageSize(AtomicUsize);
 
 /// One decoded page.
 #[derive(Debug)]
-pub struct Page {
+pub(crate) struct Page {
     /// The objects, in one or more chunks of at most [`PAGE_SIZE`].
-    pub chunks: Vec<ListChunk>,
+    pub(crate) chunks: Vec<ListChunk>,
     /// The list's fields other than its items.
-    pub envelope: ListEnvelope,
+    pub(crate) envelope: ListEnvelope,
     /// `Warning` headers.
-    pub warnings: Vec<Arc<str>>,
+    pub(crate) warnings: Vec<Arc<str>>,
 }
 
 /// A list in progress.
 #[derive(Debug)]
-pub struct ListPager<'a> {
+pub(crate) struct ListPager<'a> {
     spec: &'a MirrorSpec,
     list: ListId,
     size: usize,
@@ -136,13 +136,13 @@ impl ListingError {
 
 impl<'a> ListPager<'a> {
     /// Starts a list. Its resourceVersion is unset, so upstream returns its most recent state.
-    pub fn start(spec: &'a MirrorSpec, list: ListId, size: usize) -> Self {
+    pub(crate) fn start(spec: &'a MirrorSpec, list: ListId, size: usize) -> Self {
         Self { spec, list, size, seq: 0, is_exact: false, at: None, continue_token: None, page_bytes: None }
     }
 
     /// Lists at exactly the revision `at`.
     #[must_use]
-    pub fn exactly(self, at: ResourceVersion) -> Self {
+    pub(crate) fn exactly(self, at: ResourceVersion) -> Self {
         Self { is_exact: true, at: Some(at), ..self }
     }
 

@@ -28,24 +28,24 @@ pub struct FeedCounters {
     /// Lists that upstream served, in full or in part.
     pub lists: Counter,
     /// Lists started alongside a watch, for late subscribers.
-    pub late_lists: Counter,
+    pub(crate) late_lists: Counter,
     /// Main watches opened.
-    pub watches: Counter,
+    pub(crate) watches: Counter,
     /// Backfills started.
-    pub backfills: Counter,
+    pub(crate) backfills: Counter,
     /// Histories started after the first: upstream was rolled back, a subscriber reported a newer history, or
     /// a history was invalidated.
-    pub restores: Counter,
+    pub(crate) restores: Counter,
     /// Ticks sent.
-    pub ticks: Counter,
+    pub(crate) ticks: Counter,
     /// Ticks that were rejected, timed out or were not written.
-    pub failed_ticks: Counter,
+    pub(crate) failed_ticks: Counter,
     /// Freshness probes that upstream rejected.
-    pub rejected_probes: Counter,
+    pub(crate) rejected_probes: Counter,
     /// Watches that had stopped without ending.
-    pub silent_watches: Counter,
+    pub(crate) silent_watches: Counter,
     /// Events that upstream sent out of order.
-    pub order_violations: Counter,
+    pub(crate) order_violations: Counter,
 }
 
 impl FeedMetrics {

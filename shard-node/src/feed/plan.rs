@@ -36,11 +36,11 @@ const FORBIDDEN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One of upstream's instances, in the order of the configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct InstanceIndex(pub usize);
+pub(crate) struct InstanceIndex(pub usize);
 
 /// A feed's next action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FeedStep {
+pub(crate) enum FeedStep {
     /// Watch from this position.
     Watch {
         /// The instance to watch.
@@ -57,7 +57,7 @@ pub enum FeedStep {
 
 /// A feed's position and the failure state of each upstream instance.
 #[derive(Clone, Debug)]
-pub struct FeedPlan {
+pub(crate) struct FeedPlan {
     instances: usize,
     current: InstanceIndex,
     goal: ReadGoal,
@@ -104,7 +104,7 @@ enum ReadGoal {
 impl FeedPlan {
     /// Creates the plan of an empty feed. It starts at instance `first`, so that feeds spread over the
     /// instances.
-    pub fn new(instances: usize, first: usize) -> Self {
+    pub(crate) fn new(instances: usize, first: usize) -> Self {
         let instances = instances.max(1);
         Self {
             instances,
@@ -137,7 +137,7 @@ impl FeedPlan {
     }
 
     /// The next step; `None` until the starting point is known.
-    pub fn next(&self) -> Option<FeedStep> {
+    pub(crate) fn next(&self) -> Option<FeedStep> {
         let order = (0..self.instances).map(|i| InstanceIndex((self.current.0 + i) % self.instances));
         let mut usable = order.filter(|instance| !self.avoided.contains(instance));
         let list = FeedStep::List { instance: usable.clone().next().unwrap_or(self.current) };
@@ -151,17 +151,17 @@ impl FeedPlan {
     }
 
     /// Starts an empty feed with a watch, because a subscriber has everything up to `after`.
-    pub fn begin_at(&mut self, after: ResourceVersion) {
+    pub(crate) fn begin_at(&mut self, after: ResourceVersion) {
         self.goal = ReadGoal::Log(after);
     }
 
     /// Starts an empty feed with a list.
-    pub fn begin_with_list(&mut self) {
+    pub(crate) fn begin_with_list(&mut self) {
         self.goal = ReadGoal::List;
     }
 
     /// Records that `instance` has delivered everything up to `at`.
-    pub fn on_progress(&mut self, instance: InstanceIndex, at: ResourceVersion) {
+    pub(crate) fn on_progress(&mut self, instance: InstanceIndex, at: ResourceVersion) {
         self.current = instance;
         if self.goal != ReadGoal::Log(at) {
             self.expired.clear();
@@ -173,7 +173,7 @@ impl FeedPlan {
     }
 
     /// Records that an instance serves the resource.
-    pub fn on_served(&mut self) {
+    pub(crate) fn on_served(&mut self) {
         self.not_found.clear();
         self.other_release.clear();
         self.tried.clear();
@@ -183,7 +183,7 @@ impl FeedPlan {
     /// Records that an instance runs a different release from the one that serialized the content. Returns
     /// true if the plan moves to an instance that may have both that release and the log. Each is tried once
     /// more before the new release is accepted.
-    pub fn on_another_release(&mut self, instance: InstanceIndex) -> bool {
+    pub(crate) fn on_another_release(&mut self, instance: InstanceIndex) -> bool {
         let Some(after) = self.position() else { return false };
         self.other_release.insert(instance);
         let may_serve = |candidate: &InstanceIndex| {
@@ -199,26 +199,26 @@ impl FeedPlan {
     }
 
     /// Records a response, even an error, that shows the resource exists. It may still be unreadable there.
-    pub fn on_known(&mut self) {
+    pub(crate) fn on_known(&mut self) {
         self.not_found.clear();
         self.forbidden = None;
     }
 
     /// Records a 403 from the instance that has just failed. `now` is the time since the feed started.
-    pub fn on_forbidden(&mut self, now: Duration) {
+    pub(crate) fn on_forbidden(&mut self, now: Duration) {
         let before = self.failures.saturating_sub(1);
         self.forbidden.get_or_insert(ForbiddenRun { since: now, before, until: now }).until = now;
     }
 
     /// Records a 404 from an instance.
-    pub fn on_unserved(&mut self, instance: InstanceIndex) {
+    pub(crate) fn on_unserved(&mut self, instance: InstanceIndex) {
         self.not_found.insert(instance);
     }
 
     /// Whether the resource, or weir's permission to read it, is gone: every instance has failed since it was
     /// last served, and those that responded said so. One instance is not enough, because it may not know the
     /// resource yet while another serves it.
-    pub fn is_gone(&self) -> bool {
+    pub(crate) fn is_gone(&self) -> bool {
         let have_all_failed = |before: u32| {
             usize::try_from(self.failures.saturating_sub(before)).is_ok_and(|failed| failed >= self.instances)
         };
@@ -230,13 +230,13 @@ impl FeedPlan {
     }
 
     /// Records that the instance cannot serve a watch from `after`.
-    pub fn on_expired(&mut self, instance: InstanceIndex, after: ResourceVersion) {
+    pub(crate) fn on_expired(&mut self, instance: InstanceIndex, after: ResourceVersion) {
         self.expired.insert((instance, after));
     }
 
     /// Records a failure and moves to the next instance. Returns the backoff, to which the caller applies
     /// jitter.
-    pub fn on_failed(&mut self, instance: InstanceIndex) -> Duration {
+    pub(crate) fn on_failed(&mut self, instance: InstanceIndex) -> Duration {
         self.current = InstanceIndex((instance.0 + 1) % self.instances);
         self.failures = self.failures.saturating_add(1);
         self.failures_without_watch = self.failures_without_watch.saturating_add(1);
@@ -282,13 +282,13 @@ impl FeedPlan {
     }
 
     /// Resets the plan after upstream's history was rolled back.
-    pub fn on_restored(&mut self) {
+    pub(crate) fn on_restored(&mut self) {
         self.goal = ReadGoal::Undecided;
         self.expired.clear();
     }
 
     /// The revision up to which the feed has read.
-    pub fn position(&self) -> Option<ResourceVersion> {
+    pub(crate) fn position(&self) -> Option<ResourceVersion> {
         match self.goal {
             ReadGoal::Log(after) => Some(after),
             ReadGoal::Undecided | ReadGoal::List => None,
@@ -298,7 +298,7 @@ impl FeedPlan {
 
 impl FeedStep {
     /// The instance to read from.
-    pub fn instance(self) -> InstanceIndex {
+    pub(crate) fn instance(self) -> InstanceIndex {
         match self {
             Self::Watch { instance, .. } | Self::List { instance } => instance,
         }

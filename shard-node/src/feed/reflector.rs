@@ -36,7 +36,7 @@ use self::continuity::Continuity;
 use self::definitions::{KnownDefinition, check_spec};
 use self::main_watch::AfterWatch;
 use self::order::OrderBackoff;
-pub use self::timeouts::ReflectorTimeouts;
+pub(crate) use self::timeouts::ReflectorTimeouts;
 use super::connection::{FeedConnection, ListSummary};
 use super::error::{ReadError, ResourceStatus, with_timeout};
 use super::freshness::Prober;
@@ -59,7 +59,7 @@ const UNFINISHED_LIST: ResourceVersion = ResourceVersion::new(u64::MAX);
 
 /// Lists and watches one mirror's resource.
 #[derive(Debug)]
-pub struct Reflector {
+pub(crate) struct Reflector {
     upstream: Upstream,
     spec: Arc<MirrorSpec>,
     feed: Arc<FeedHandle>,
@@ -91,22 +91,22 @@ pub struct Reflector {
 
 /// The collaborators of a [`Reflector`].
 #[derive(Debug)]
-pub struct ReflectorParts {
+pub(crate) struct ReflectorParts {
     /// The apiservers to read from.
-    pub upstream: Upstream,
+    pub(crate) upstream: Upstream,
     /// The mirror to read.
-    pub spec: Arc<MirrorSpec>,
+    pub(crate) spec: Arc<MirrorSpec>,
     /// The feed to fill.
-    pub feed: Arc<FeedHandle>,
+    pub(crate) feed: Arc<FeedHandle>,
     /// The receiving end of the feed's probes.
-    pub prober: Prober,
+    pub(crate) prober: Prober,
     /// The index of the instance to start at.
-    pub first_instance: usize,
+    pub(crate) first_instance: usize,
 }
 
 impl Reflector {
     /// Creates a reflector; see [`Reflector::run`].
-    pub fn new(parts: ReflectorParts, timeouts: ReflectorTimeouts) -> Self {
+    pub(crate) fn new(parts: ReflectorParts, timeouts: ReflectorTimeouts) -> Self {
         let ReflectorParts { upstream, spec, feed, prober, first_instance } = parts;
         feed.definition.enable_for(&spec);
         let plan = FeedPlan::new(upstream.instances().len(), first_instance);
@@ -136,7 +136,7 @@ impl Reflector {
 
     /// Reads until it is dropped or the resource is gone. Starts when the first subscriber reports its
     /// position.
-    pub async fn run(mut self) {
+    pub(crate) async fn run(mut self) {
         let feed = self.feed.clone();
         let idle_interval = self.timeouts.idle_check;
         let upstream = self.upstream.clone();

@@ -72,7 +72,7 @@ struct ErrorStatus {
 }
 
 /// Sends a GET and returns the response if its status is 200.
-pub async fn get(connection: &Connection, path: &str) -> Result<Response<Incoming>, RequestError> {
+pub(crate) async fn get(connection: &Connection, path: &str) -> Result<Response<Incoming>, RequestError> {
     get_as(connection, path, "application/json").await
 }
 
@@ -97,7 +97,7 @@ pub(super) async fn get_for(
 }
 
 /// Applies a JSON merge patch to an object, and decodes the metadata in the response.
-pub async fn patch_metadata<T: for<'a> Deserialize<'a>>(
+pub(crate) async fn patch_metadata<T: for<'a> Deserialize<'a>>(
     connection: &Connection,
     path: &str,
     patch: String,
@@ -186,7 +186,7 @@ async fn collect_body(path: &str, response: Response<Incoming>) -> Result<Bytes,
 
 impl RequestError {
     /// The delay that upstream requested before a retry.
-    pub fn retry_after(&self) -> Duration {
+    pub(crate) fn retry_after(&self) -> Duration {
         match self {
             Self::Refused { retry_after, .. } => *retry_after,
             Self::Send { .. } | Self::Body { .. } | Self::Json { .. } => Duration::ZERO,
@@ -194,7 +194,7 @@ impl RequestError {
     }
 
     /// The HTTP status code, if upstream returned an error status.
-    pub fn code(&self) -> Option<u16> {
+    pub(crate) fn code(&self) -> Option<u16> {
         match self {
             Self::Refused { code, .. } => Some(*code),
             Self::Send { .. } | Self::Body { .. } | Self::Json { .. } => None,

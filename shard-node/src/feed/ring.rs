@@ -24,11 +24,10 @@ use weir_core::message::{Change, FeedMessage, ListChunk, ListId};
 use weir_core::statement::{Event, Statement};
 use weir_core::{History, ResourceVersion};
 
-pub use demand::SubscriberDemand;
-pub use lists::LIST_RETENTION;
+pub(crate) use demand::SubscriberDemand;
 use lists::ListBuffer;
 use log::Log;
-pub use release::ReleasePrerequisite;
+pub(crate) use release::ReleasePrerequisite;
 use release::ReleaseState;
 pub(crate) use retention::Retention;
 pub use subscriber::{ResumePosition, SubscriberId};
@@ -36,7 +35,7 @@ use subscriber::{Stage, Subscriber};
 
 /// How long a subscriber may leave a list chunk or backfill statement unread before it is dropped. Other
 /// subscribers may be waiting for it to make room.
-pub const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The capacity of a ring, in object bytes.
 #[derive(Clone, Copy, Debug)]
@@ -125,12 +124,12 @@ impl Ring {
     }
 
     /// The number of subscribers.
-    pub fn subscribers(&self) -> usize {
+    pub(crate) fn subscribers(&self) -> usize {
         self.subscribers.len()
     }
 
     /// The highest position of any subscriber in the current history.
-    pub fn highest_subscriber_position(&self) -> Option<ResourceVersion> {
+    pub(crate) fn highest_subscriber_position(&self) -> Option<ResourceVersion> {
         self.current_subscribers().filter_map(|subscriber| subscriber.reached).max()
     }
 
@@ -173,7 +172,7 @@ impl Ring {
 
     /// Invalidates a history, which requests the next one from the reflector. Has no effect for a past
     /// history.
-    pub fn invalidate(&mut self, history: History) {
+    pub(crate) fn invalidate(&mut self, history: History) {
         self.invalidated = self.invalidated.max(Some(history));
         self.has_new_demand = true;
     }
@@ -263,7 +262,7 @@ impl Ring {
     }
 
     /// Abandons the list in progress.
-    pub fn give_up_list(&mut self) {
+    pub(crate) fn give_up_list(&mut self) {
         let Some(list) = self.lists.abandon() else { return };
         let is_reader = |_: &Self, subscriber: &Subscriber| subscriber.reads(list);
         self.reassign_where(is_reader, Self::assign_stage);

@@ -9,14 +9,14 @@ use super::ring::{ResumePosition, RingPoll, SubscriberId};
 
 /// One subscriber.
 #[derive(Debug)]
-pub struct Subscription {
+pub(crate) struct Subscription {
     feed: Arc<FeedHandle>,
     id: SubscriberId,
 }
 
 impl FeedHandle {
     /// Opens a subscription, which unsubscribes on drop.
-    pub fn open(self: &Arc<Self>, position: ResumePosition) -> Subscription {
+    pub(crate) fn open(self: &Arc<Self>, position: ResumePosition) -> Subscription {
         let id = SubscriberId(self.next_id.fetch_add(1, Ordering::Relaxed));
         Subscription::new(self.clone(), id, position)
     }
@@ -24,23 +24,23 @@ impl FeedHandle {
 
 impl Subscription {
     /// Subscribes with an id that must be unique within the feed.
-    pub fn new(feed: Arc<FeedHandle>, id: SubscriberId, position: ResumePosition) -> Self {
+    pub(crate) fn new(feed: Arc<FeedHandle>, id: SubscriberId, position: ResumePosition) -> Self {
         feed.subscribe(id, position);
         Self { feed, id }
     }
 
     /// Waits for the next message. Cancel safe.
-    pub async fn next(&self) -> RingPoll {
+    pub(crate) async fn next(&self) -> RingPoll {
         self.feed.next(self.id).await
     }
 
     /// Resubscribes from the subscriber's current position, after [`RingPoll::Behind`] or a gap.
-    pub fn resubscribe(&self, position: ResumePosition) {
+    pub(crate) fn resubscribe(&self, position: ResumePosition) {
         self.feed.subscribe(self.id, position);
     }
 
     /// The feed.
-    pub fn feed(&self) -> &Arc<FeedHandle> {
+    pub(crate) fn feed(&self) -> &Arc<FeedHandle> {
         &self.feed
     }
 }

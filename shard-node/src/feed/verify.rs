@@ -26,7 +26,7 @@ pub(super) const REVISION_RECHECK_DELAY: Duration = Duration::from_secs(2);
 
 /// The evidence that a feed keeps about the history it has read.
 #[derive(Clone, Debug, Default)]
-pub struct HistoryEvidence {
+pub(crate) struct HistoryEvidence {
     cluster: Option<String>,
     newest: Option<NewestChange>,
 }
@@ -42,16 +42,16 @@ struct NewestChange {
 
 /// The revisions known to exist when a new connection is verified.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct KnownRevisions {
+pub(crate) struct KnownRevisions {
     /// The feed's position; `None` before it has started.
-    pub read: Option<ResourceVersion>,
+    pub(crate) read: Option<ResourceVersion>,
     /// The highest position of a subscriber, which may come from another feed.
-    pub by_subscribers: Option<ResourceVersion>,
+    pub(crate) by_subscribers: Option<ResourceVersion>,
 }
 
 /// The result of verifying a new connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HistoryVerdict {
+pub(crate) enum HistoryVerdict {
     /// Nothing indicates a different history.
     SameHistory,
     /// Upstream was restored from a backup or replaced.
@@ -79,25 +79,25 @@ struct Metadata {
 
 impl HistoryEvidence {
     /// Records a change.
-    pub fn on_change(&mut self, change: &Change) {
+    pub(crate) fn on_change(&mut self, change: &Change) {
         self.record(change.rv(), change.kind, &change.object);
     }
 
     /// Records a listed object.
-    pub fn on_listed(&mut self, object: &Object) {
+    pub(crate) fn on_listed(&mut self, object: &Object) {
         self.record(object.rv(), ChangeKind::Put, object);
     }
 
     /// Merges the evidence from a list once it is complete. The newest change is compared at exactly the
     /// feed's position, so a change beyond that would look like a different history.
-    pub fn merge(&mut self, listed: Self) {
+    pub(crate) fn merge(&mut self, listed: Self) {
         let Self { cluster, newest } = listed;
         self.cluster = self.cluster.take().or(cluster);
         self.newest = newest.or(self.newest.take());
     }
 
     /// Discards the evidence of a previous history.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         *self = Self::default();
     }
 
@@ -109,7 +109,7 @@ impl HistoryEvidence {
     }
 
     /// Verifies upstream's history on a new connection.
-    pub async fn verify(
+    pub(crate) async fn verify(
         &mut self,
         connection: &Connection,
         spec: &MirrorSpec,
@@ -184,7 +184,7 @@ async fn cluster_identity(connection: &Connection) -> Result<Option<String>, Req
 
 /// Gets upstream's newest revision from a consistent list that matches nothing, which costs one lookup
 /// regardless of the collection's size.
-pub async fn newest_revision(
+pub(crate) async fn newest_revision(
     connection: &Connection,
     spec: &MirrorSpec,
 ) -> Result<ResourceVersion, RequestError> {

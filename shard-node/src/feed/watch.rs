@@ -27,7 +27,7 @@ const MAX_EVENT_BYTES: usize = MAX_OBJECT_BYTES + (64 << 10);
 
 /// The reason why a watch failed.
 #[derive(Debug, thiserror::Error)]
-pub enum WatchError {
+pub(crate) enum WatchError {
     /// The request failed.
     #[error(transparent)]
     Request(#[from] RequestError),
@@ -69,7 +69,7 @@ pub enum WatchError {
 
 /// An open watch.
 #[derive(Debug)]
-pub struct FeedWatch {
+pub(crate) struct FeedWatch {
     body: WatchBody,
     spec: Arc<MirrorSpec>,
     source: SourceId,
@@ -79,7 +79,7 @@ pub struct FeedWatch {
 
 impl FeedWatch {
     /// Opens a watch after `after` that upstream ends after `timeout_seconds`.
-    pub async fn open(
+    pub(crate) async fn open(
         connection: &Connection,
         spec: &Arc<MirrorSpec>,
         after: ResourceVersion,
@@ -102,12 +102,12 @@ impl FeedWatch {
     }
 
     /// The source of this watch's statements.
-    pub fn source(&self) -> SourceId {
+    pub(crate) fn source(&self) -> SourceId {
         self.source
     }
 
     /// The next statement; `None` at the end of the watch. Cancel safe.
-    pub async fn next(&mut self) -> Result<Option<Statement<Change>>, WatchError> {
+    pub(crate) async fn next(&mut self) -> Result<Option<Statement<Change>>, WatchError> {
         loop {
             if let Some(statement) = self.take_events()? {
                 return Ok(Some(statement));
@@ -166,7 +166,7 @@ impl FeedWatch {
 impl WatchError {
     /// Whether an event can be neither kept nor skipped. A new watch would repeat it, so only a list gets
     /// past it.
-    pub fn requires_relist(&self) -> bool {
+    pub(crate) fn requires_relist(&self) -> bool {
         matches!(
             self,
             Self::Line(WatchLineError::UnknownType)
@@ -177,7 +177,7 @@ impl WatchError {
     }
 
     /// The delay that upstream requested before a retry.
-    pub fn retry_after(&self) -> Duration {
+    pub(crate) fn retry_after(&self) -> Duration {
         match self {
             Self::Ended { retry_after, .. } => *retry_after,
             Self::Request(error) => error.retry_after(),
@@ -186,7 +186,7 @@ impl WatchError {
     }
 
     /// Whether upstream no longer has the events after the requested revision (410).
-    pub fn is_expired(&self) -> bool {
+    pub(crate) fn is_expired(&self) -> bool {
         match self {
             Self::Ended { code, .. } => *code == 410,
             Self::Request(error) => error.code() == Some(410),
@@ -212,7 +212,7 @@ fn watch_target(spec: &MirrorSpec) -> RequestTarget {
 
 /// Fetches the bookmark that ends the initial events, using a watch that matches no object. `None` if
 /// upstream does not send one.
-pub async fn end_bookmark(
+pub(crate) async fn end_bookmark(
     connection: &Connection,
     spec: &MirrorSpec,
 ) -> Result<Option<BookmarkTemplate>, RequestError> {

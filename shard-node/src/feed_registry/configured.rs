@@ -14,7 +14,7 @@ use weir_upstream::Upstream;
 use super::starting::{self, DiscoveryError};
 
 /// The delay before a failed discovery is repeated.
-pub const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a 403 counts as transient. A starting apiserver refuses weir until it has loaded its RBAC objects.
 const FORBIDDEN_GRACE: Duration = Duration::from_secs(5);
 
@@ -69,7 +69,7 @@ pub async fn version_to_load(
     match &named.version {
         Some(version) => Ok(GroupVersionResource::new(group, version, resource)),
         None if group.is_empty() => Ok(GroupVersionResource::new("", "v1", resource)),
-        None => starting::preferred(upstream, &named.resource).await,
+        None => starting::preferred_version(upstream, &named.resource).await,
     }
 }
 

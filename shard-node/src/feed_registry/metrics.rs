@@ -7,14 +7,14 @@ use prometheus_client::registry::Registry;
 #[derive(Clone, Debug, Default)]
 pub struct FeedRegistryMetrics {
     /// Running feeds.
-    pub running: Gauge,
+    pub(crate) running: Gauge,
     /// Accepted subscriptions.
-    pub subscriptions: Counter,
+    pub(crate) subscriptions: Counter,
 }
 
 impl FeedRegistryMetrics {
     /// Registers the metrics.
-    pub fn register(&self, registry: &mut Registry) {
+    pub(crate) fn register(&self, registry: &mut Registry) {
         let Self { running, subscriptions } = self;
         registry.register("feeds", "Feeds running in this process", running.clone());
         registry.register(

@@ -50,7 +50,7 @@ pub async fn describe(upstream: &Upstream, id: &MirrorId) -> Result<MirrorSpec, 
 }
 
 /// Discovers the resource and checks that weir can read it, starting at the instance with index `first`.
-pub async fn readable(
+pub(crate) async fn readable(
     upstream: &Upstream,
     id: &MirrorId,
     first: usize,
@@ -64,7 +64,7 @@ pub async fn readable(
 }
 
 /// Discovers the preferred version of a resource.
-pub async fn preferred(
+pub async fn preferred_version(
     upstream: &Upstream,
     resource: &GroupResource,
 ) -> Result<GroupVersionResource, DiscoveryError> {

@@ -14,7 +14,7 @@ use crate::supervised::usage::UsageGuard;
 
 /// A message from a feed to a subscriber.
 #[derive(Clone, Debug)]
-pub enum FeedUpdate {
+pub(crate) enum FeedUpdate {
     /// A log statement, list chunk or control message, for all slots.
     Message(Arc<FeedMessage>),
     /// Updated facts about the mirror.
@@ -77,7 +77,7 @@ impl LocalSubscription {
     }
 
     /// Waits for the next message. Cancel safe.
-    pub async fn next(&mut self) -> Result<FeedUpdate, SubscriberLagged> {
+    pub(crate) async fn next(&mut self) -> Result<FeedUpdate, SubscriberLagged> {
         loop {
             tokio::select! {
                 biased;

@@ -26,7 +26,7 @@ pub(super) const TRIM_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) struct LocalReplica(pub(crate) Arc<ShardCell>);
 
 /// Delivers messages until dropped. `started` is the epoch of the store's clock.
-pub async fn run(feed: Arc<FeedHandle>, cell: Arc<ShardCell>, id: SubscriberId, started: Instant) {
+pub(crate) async fn run(feed: Arc<FeedHandle>, cell: Arc<ShardCell>, id: SubscriberId, started: Instant) {
     feed.consistency().add_replicas(Arc::new(LocalReplica(cell.clone())));
     let subscription = Subscription::new(feed, id, resume_position(&cell));
     let mut trim = aligned_interval(TRIM_INTERVAL);
@@ -51,7 +51,7 @@ pub async fn run(feed: Arc<FeedHandle>, cell: Arc<ShardCell>, id: SubscriberId, 
 }
 
 /// The history, position and writer from which a shard subscribes.
-pub fn resume_position(cell: &ShardCell) -> ResumePosition {
+pub(crate) fn resume_position(cell: &ShardCell) -> ResumePosition {
     let StoreStatus { history, window, writer, source: _ } = cell.status();
     ResumePosition { history, after: window.map(|window| window.frontier), writer }
 }

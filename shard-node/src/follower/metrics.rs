@@ -7,7 +7,7 @@ use prometheus_client::registry::Registry;
 #[derive(Clone, Debug, Default)]
 pub struct FollowMetrics {
     /// Active subscriptions.
-    pub subscriptions: Gauge,
+    pub(crate) subscriptions: Gauge,
     /// Subscriptions that ended without a handover.
     pub feeds_lost: Counter,
     /// Subscriptions that were handed over to a better feed.
@@ -18,7 +18,7 @@ pub struct FollowMetrics {
 
 impl FollowMetrics {
     /// Registers the metrics.
-    pub fn register(&self, registry: &mut Registry) {
+    pub(crate) fn register(&self, registry: &mut Registry) {
         let Self { subscriptions, feeds_lost, hand_overs, warm_starts } = self;
         registry.register("subscriptions", "Subscriptions of this process to feeds", subscriptions.clone());
         registry.register("feed_lost", "Feed subscriptions that broke or were abandoned", feeds_lost.clone());

@@ -110,7 +110,7 @@ impl FeedFollower {
     }
 
     /// The state that this follower publishes.
-    pub fn state(&self) -> Arc<FollowerState> {
+    pub(crate) fn state(&self) -> Arc<FollowerState> {
         self.state.clone()
     }
 

@@ -27,7 +27,7 @@ pub struct HostedMirror {
 
 impl HostedMirror {
     /// The mirror's id.
-    pub fn id(&self) -> &MirrorId {
+    pub(crate) fn id(&self) -> &MirrorId {
         &self.spec.id
     }
 }

@@ -12,7 +12,7 @@ pub struct HostMetrics {
     /// Metrics of the feeds' upstream reads.
     pub feed: FeedMetrics,
     /// Metrics of the feed registry.
-    pub feeds: FeedRegistryMetrics,
+    pub(crate) feeds: FeedRegistryMetrics,
     /// Metrics of the mirrors' subscriptions.
     pub follow: FollowMetrics,
 }

@@ -25,7 +25,7 @@ pub struct Footprint {
 
 impl Footprint {
     /// An empty footprint.
-    pub fn new(id: MirrorId) -> Self {
+    pub(crate) fn new(id: MirrorId) -> Self {
         Self {
             id,
             stored: 0,
@@ -45,13 +45,13 @@ impl Footprint {
     }
 
     /// Adds one of the mirror's shards.
-    pub fn add_shard(&mut self, cell: &ShardCell) {
+    pub(crate) fn add_shard(&mut self, cell: &ShardCell) {
         self.stored += cell.stats().accounted();
         self.loading += cell.staged_bytes();
     }
 
     /// Adds bytes of a list that have not reached a shard yet.
-    pub fn add_loading(&mut self, bytes: usize) {
+    pub(crate) fn add_loading(&mut self, bytes: usize) {
         self.loading += bytes;
     }
 

@@ -268,12 +268,12 @@ async fn a_loading_mirror_is_abandoned_between_two_checks_and_costs_the_others_n
         metrics.clone(),
     );
     let load = async {
-        tokio::time::sleep(CHECK_INTERVAL / 10).await;
+        tokio::time::sleep(MEMORY_CHECK_INTERVAL / 10).await;
         list_into(&loading, 25_000, false);
         tokio::time::sleep(2 * LOADING_CHECK_INTERVAL).await;
     };
     tokio::select! {
-        () = limiter.run(CHECK_INTERVAL) => unreachable!("the limiter runs until it is dropped"),
+        () = limiter.run(MEMORY_CHECK_INTERVAL) => unreachable!("the limiter runs until it is dropped"),
         () = load => {}
     }
     assert_eq!(mirrors.names(), ["busy", "large"]);

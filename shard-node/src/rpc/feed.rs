@@ -163,7 +163,7 @@ async fn prove_at(
     let content = prove.part.as_ref().map(|part| Arc::new(content.within(part))).unwrap_or(content);
     let entries = content.entries().iter().cloned();
     let entries =
-        entries.map(|scope::Entry { key, uid, rv, digest }| Entry { key, uid, rv, digest }).collect();
+        entries.map(|scope::ScopeEntry { key, uid, rv, digest }| Entry { key, uid, rv, digest }).collect();
     content.is_whole().then(|| proof(content.revision(), Some(entries)))
 }
 

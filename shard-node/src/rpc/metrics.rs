@@ -9,17 +9,17 @@ use prometheus_client::registry::Registry;
 #[derive(Clone, Debug, Default)]
 pub struct ShardServiceMetrics {
     /// Open sessions.
-    pub sessions: Gauge,
+    pub(crate) sessions: Gauge,
     /// Flushes sent, excluding heartbeats.
-    pub flushes: Counter,
+    pub(crate) flushes: Counter,
     /// Bytes of flushes and heartbeats.
-    pub flush_bytes: Counter,
+    pub(crate) flush_bytes: Counter,
     /// Heartbeats sent, which are empty flushes.
-    pub heartbeats: Counter,
+    pub(crate) heartbeats: Counter,
     /// Snapshot requests.
-    pub lists: Counter,
+    pub(crate) lists: Counter,
     /// Log requests.
-    pub logs: Counter,
+    pub(crate) logs: Counter,
 }
 
 impl ShardServiceMetrics {

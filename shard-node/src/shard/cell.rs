@@ -49,9 +49,9 @@ pub struct Outbox {
 #[derive(Clone, Debug)]
 pub struct OutboxNotify {
     /// Notified for a message that a client may be waiting for.
-    pub now: Arc<Notify>,
+    pub(crate) now: Arc<Notify>,
     /// Notified for a frontier that no client is waiting for.
-    pub later: Arc<Notify>,
+    pub(crate) later: Arc<Notify>,
 }
 
 #[derive(Debug, Default)]
@@ -65,11 +65,11 @@ struct OutboxQueue {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoreStatus {
     /// The history of the content.
-    pub history: History,
+    pub(crate) history: History,
     /// The source of the newest statement.
     pub source: Option<SourceId>,
     /// Floor and frontier; `None` while the store is empty.
-    pub window: Option<Window>,
+    pub(crate) window: Option<Window>,
     /// The apiserver release that serialized the stored objects.
     pub writer: ContentRelease,
 }
@@ -139,12 +139,12 @@ impl ShardCell {
     }
 
     /// Drops the events that have aged out of the window.
-    pub fn trim(&self, now: StoreTime) {
+    pub(crate) fn trim(&self, now: StoreTime) {
         self.shard.write().trim(now);
     }
 
     /// Drops up to `max_events` events that are at least `min_age` old.
-    pub fn evict_events(&self, min_age: Duration, now: StoreTime, max_events: usize) -> EvictedEvents {
+    pub(crate) fn evict_events(&self, min_age: Duration, now: StoreTime, max_events: usize) -> EvictedEvents {
         self.shard.write().evict_events(min_age, now, max_events)
     }
 
@@ -172,12 +172,12 @@ impl ShardCell {
     }
 
     /// Summarizes a session's registrations and looks up `id` among them.
-    pub fn registered(&self, session: SessionId, id: OpenId) -> RegistrationSummary {
+    pub(crate) fn registered(&self, session: SessionId, id: OpenId) -> RegistrationSummary {
         self.shard.read().registered(session, id)
     }
 
     /// The upstream history that the content belongs to.
-    pub fn history(&self) -> History {
+    pub(crate) fn history(&self) -> History {
         self.shard.read().store().history()
     }
 
@@ -204,7 +204,7 @@ impl ShardCell {
 
     /// Counts the objects of an interest at a revision, for one lock acquisition. Also returns the key to
     /// continue after, or `None` at the end.
-    pub fn count_chunk(
+    pub(crate) fn count_chunk(
         &self,
         request: &CountRequest,
     ) -> Result<(ObjectCount, Option<ObjectKey>), ShardReadError> {
@@ -264,7 +264,7 @@ impl Outbox {
     }
 
     /// Requests an immediate wakeup once the frontier reaches `at`.
-    pub fn flush_at(&self, at: ResourceVersion) {
+    pub(crate) fn flush_at(&self, at: ResourceVersion) {
         let mut queue = self.queue.lock();
         if let Some(FromNode::Statement(statement)) = queue.messages.back()
             && statement.to() >= at

@@ -85,14 +85,14 @@ enum BuildProgress {
 
 impl Store {
     /// Whether an interest needs an index that is missing or incomplete.
-    pub fn lacks_index(&self, interest: &Interest) -> bool {
+    pub(crate) fn lacks_index(&self, interest: &Interest) -> bool {
         self.content
             .as_ref()
             .is_some_and(|content| content.indexes.next_to_build(interest, &content.keys).is_some())
     }
 
     /// Builds the next part of the index that an interest needs.
-    pub fn extend_index(&mut self, interest: &Interest) {
+    pub(crate) fn extend_index(&mut self, interest: &Interest) {
         if let Some(content) = &mut self.content
             && let Some(IndexId { namespace, attribute }) =
                 content.indexes.next_to_build(interest, &content.keys)

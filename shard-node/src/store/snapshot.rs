@@ -40,7 +40,7 @@ impl Store {
     }
 
     /// One object as it was at `at`.
-    pub fn get(
+    pub(crate) fn get(
         &self,
         history: History,
         key: &ObjectKey,

@@ -31,7 +31,7 @@ pub struct UsageGuard(Arc<MirrorUsage>);
 
 impl MirrorUsage {
     /// Creates the state of a new mirror, without users.
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let state = UsageState { users: 0, last_used: Instant::now() };
         Self { state: Mutex::new(state), ended: CancellationToken::new() }
     }
@@ -54,7 +54,7 @@ impl MirrorUsage {
     }
 
     /// Resolves when the mirror ends. Ends it once it has been idle for `timeout`, if given.
-    pub async fn until_idle(&self, timeout: Option<Duration>) {
+    pub(crate) async fn until_idle(&self, timeout: Option<Duration>) {
         let Some(timeout) = timeout else { return self.ended.cancelled().await };
         while let Some(remaining) = self.check_idle(timeout) {
             tokio::select! {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use weir_core::interest::Interest;
 use weir_core::message::{SnapshotRequest, SnapshotStart};
 use weir_core::{Object, ResourceVersion};
-use weir_shard_node::host::HostedMirror;
+use weir_shard_node::HostedMirror;
 
 /// All of a node's objects, at a revision or at its frontier.
 pub(crate) fn objects(mirror: &HostedMirror, at: Option<ResourceVersion>) -> Vec<Arc<Object>> {

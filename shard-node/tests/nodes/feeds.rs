@@ -8,7 +8,7 @@ use tokio::time::{Instant, timeout};
 use weir_core::{History, MirrorId, SlotSet};
 use weir_peer::PeerPort;
 use weir_proto::session::UnmirroredReason;
-use weir_shard_node::feed::ring::ResumePosition;
+use weir_shard_node::ResumePosition;
 
 use crate::relay::Relay;
 use crate::world::{NodeConfig, TIMEOUT, TestNode, World, pods, until};

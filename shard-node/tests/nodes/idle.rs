@@ -8,9 +8,7 @@ use tokio::time::timeout;
 use weir_core::{MirrorId, SlotSet};
 use weir_daemon::memory_pressure::MemoryPressure;
 use weir_proto::session::UnmirroredReason;
-use weir_shard_node::memory::{MemoryLimiter, MemoryLimits, MemoryMetrics};
-use weir_shard_node::shard::SessionId;
-use weir_shard_node::shard::cell::OutboxNotify;
+use weir_shard_node::{MemoryLimiter, MemoryLimits, MemoryMetrics, OutboxNotify, SessionId};
 
 use crate::world::{NodeConfig, TIMEOUT, World, pods, until};
 

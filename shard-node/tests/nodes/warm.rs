@@ -9,10 +9,9 @@ use weir_core::message::{InterestEvent, LogRequest};
 use weir_core::release::ContentRelease;
 use weir_core::{ResourceVersion, SlotSet, WindowBounds};
 use weir_peer::PeerPort;
-use weir_shard_node::follower::{FeedFollower, FollowMetrics, FollowerParts};
-use weir_shard_node::host::HostedMirror;
-use weir_shard_node::shard::cell::ShardCell;
-use weir_shard_node::warm::{self, Donor};
+use weir_shard_node::{
+    Donor, FeedFollower, FollowMetrics, FollowerParts, HostedMirror, ShardCell, copy_parts,
+};
 use weir_sim::Churn;
 
 use crate::content::{content, objects};
@@ -243,9 +242,9 @@ async fn an_unreachable_donor_is_skipped() {
     };
     let started = Instant::now();
     let ways: Vec<_> = donors.iter().map(|donor| vec![(donor.clone(), copy.cell.slots())]).collect();
-    assert!(!warm::copy_parts(node.host.nodes(), &ways[..1], &donor.spec, &copy.cell, started).await);
+    assert!(!copy_parts(node.host.nodes(), &ways[..1], &donor.spec, &copy.cell, started).await);
     assert_eq!(copy.cell.window(), None);
-    assert!(warm::copy_parts(node.host.nodes(), &ways, &donor.spec, &copy.cell, started).await);
+    assert!(copy_parts(node.host.nodes(), &ways, &donor.spec, &copy.cell, started).await);
     assert_equal(&copy, &donor);
 }
 
@@ -269,7 +268,7 @@ async fn a_replica_supplies_the_log_that_upstream_has_lost() {
     };
     let started = Instant::now();
     let ways = [vec![(donor, copied.cell.slots())]];
-    assert!(warm::copy_parts(node.host.nodes(), &ways, &original.spec, &copied.cell, started).await);
+    assert!(copy_parts(node.host.nodes(), &ways, &original.spec, &copied.cell, started).await);
     let before = copied.cell.window().unwrap();
     world.write(100);
     world.compare(&[&replica]).await;

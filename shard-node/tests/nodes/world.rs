@@ -14,17 +14,11 @@ use weir_core::{MirrorId, ResourceVersion, Slot, SlotSet, WindowBounds};
 use weir_daemon::{Lifecycle, StopCause};
 use weir_peer::members::{Members, NodeAddress, StaticNode};
 use weir_peer::{Dialer, PeerPort, PeerServer};
-use weir_shard_node::feed::metrics::FeedMetrics;
-use weir_shard_node::feed_registry::{
-    FeedRegistry, FeedRegistryMetrics, FeedRegistryOptions, FeedRegistryParts,
+use weir_shard_node::{
+    FeedMetrics, FeedRegistry, FeedRegistryMetrics, FeedRegistryOptions, FeedRegistryParts, FeedService,
+    FollowTimeouts, Host, HostMetrics, HostParts, HostedMirror, IDLE_TIMEOUT, LivenessService, ServedMirrors,
+    ShardService, ShardServiceMetrics,
 };
-use weir_shard_node::follower::FollowTimeouts;
-use weir_shard_node::host::{Host, HostMetrics, HostParts, HostedMirror, IDLE_TIMEOUT};
-use weir_shard_node::rpc::ShardService;
-use weir_shard_node::rpc::feed::FeedService;
-use weir_shard_node::rpc::liveness::LivenessService;
-use weir_shard_node::rpc::metrics::ShardServiceMetrics;
-use weir_shard_node::rpc::mirrors::ServedMirrors;
 use weir_sim::{
     Churn, ChurnShape, ClusterConfig, EventType, Handle, Listen, LogDisruption, Record, Sim, SimConfig,
 };

@@ -15,7 +15,7 @@ pub struct RecordedChange {
     /// The new version, or the last state of a deleted object, at the change's revision.
     pub version: Version,
     /// The replaced version.
-    pub previous: Option<Version>,
+    pub(crate) previous: Option<Version>,
 }
 
 /// Upstream's log.
@@ -32,7 +32,7 @@ pub type Expected = ObservedEvent;
 
 impl History {
     /// Starts a history from a list at `at`.
-    pub fn from_list(at: ResourceVersion, versions: impl IntoIterator<Item = Version>) -> Self {
+    pub(crate) fn from_list(at: ResourceVersion, versions: impl IntoIterator<Item = Version>) -> Self {
         let initial: BTreeMap<_, _> =
             versions.into_iter().map(|version| (version.key.clone(), version)).collect();
         Self { start: at, present: initial.clone(), initial, changes: Vec::new() }
@@ -104,7 +104,7 @@ impl History {
 impl RecordedChange {
     /// The event that a client with this selection receives. An object that leaves the selection is DELETED,
     /// with its previous content and the change's revision.
-    pub fn seen_by(&self, selection: Selection<'_>) -> Option<Expected> {
+    pub(crate) fn seen_by(&self, selection: Selection<'_>) -> Option<Expected> {
         let was = self.previous.as_ref().filter(|previous| selection(previous));
         let is = match self.kind {
             ChangeKind::Put => Some(&self.version).filter(|version| selection(version)),

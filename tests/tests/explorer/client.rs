@@ -11,8 +11,7 @@ use weir_core::message::{InterestEvent, LogRequest, ShardReadError, SnapshotRequ
 use weir_core::statement::Progress;
 use weir_core::window::Window;
 use weir_core::{History, Object, ResourceVersion, SlotSet};
-use weir_proxy::hub::Read;
-use weir_proxy::merge::InterestId;
+use weir_proxy::{InterestId, Read};
 use weir_tests::checker::{Item, ObservedList, Watch};
 use weir_tests::model::{ModelInterest, seen, version};
 

@@ -8,7 +8,7 @@ use rand::rngs::StdRng;
 use weir_core::message::{Change, FeedMessage, ListChunk, ListId};
 use weir_core::statement::Statement;
 use weir_core::{History, Object, ResourceVersion, SourceId};
-use weir_shard_node::feed::ring::{Ring, RingBounds, bytes_of, bytes_of_statement, statement_of};
+use weir_shard_node::{Ring, RingBounds, bytes_of, bytes_of_statement, statement_of};
 use weir_tests::model::Upstream;
 
 use crate::coverage::Coverage;

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use weir_core::message::ToNode;
 use weir_core::{History, ResourceVersion};
-use weir_proxy::merge::{InterestId, Output};
+use weir_proxy::{InterestId, Output};
 
 use crate::proxy::{Proxy, ProxyContext};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use weir_core::History;
 use weir_core::mirror::Health;
-use weir_shard_node::liveness::{Content, FeedPhase, FeedReport, Liveness, Observation};
+use weir_shard_node::{Content, FeedPhase, FeedReport, Liveness, Observation};
 
 use crate::feed::Feed;
 use crate::world::World;

@@ -3,8 +3,8 @@
 
 use rand::Rng;
 use weir_core::message::ToNode;
-use weir_proxy::merge::{Merges, Output};
-use weir_shard_node::feed::ring::{ResumePosition, RingPoll};
+use weir_proxy::{Merges, Output};
+use weir_shard_node::{ResumePosition, RingPoll};
 
 use crate::shard::Shard;
 use crate::warm::CopyPhase;

@@ -12,9 +12,8 @@ use weir_core::interest::Interest;
 use weir_core::message::{FromNode, InterestEvent, LogRequest, ShardReadError, ToNode};
 use weir_core::statement::Statement;
 use weir_core::{ResourceVersion, SlotSet};
-use weir_proxy::hub::{Hub, HubBounds};
-use weir_proxy::merge::{InterestId, LogRequestId, Merges, NodeIndex, Output};
-use weir_shard_node::shard::SessionId;
+use weir_proxy::{Hub, HubBounds, InterestId, LogRequestId, Merges, NodeIndex, Output};
+use weir_shard_node::SessionId;
 
 use crate::coverage::Coverage;
 use crate::session::{Session, SessionState};

@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 
 use weir_core::message::{FromNode, ToNode};
 use weir_core::{History, ResourceVersion};
-use weir_proxy::merge::NodeIndex;
-use weir_shard_node::shard::SessionId;
+use weir_proxy::NodeIndex;
+use weir_shard_node::SessionId;
 
 use crate::shard::Shard;
 

@@ -6,9 +6,8 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use weir_core::message::Credit;
 use weir_core::{SlotSet, WindowBounds};
-use weir_proxy::hub::HubBounds;
-use weir_proxy::merge::NodeIndex;
-use weir_shard_node::feed::ring::RingBounds;
+use weir_proxy::{HubBounds, NodeIndex};
+use weir_shard_node::RingBounds;
 use weir_tests::model::ModelInterest;
 
 /// The maximum number of events in one log response.

@@ -3,10 +3,8 @@
 use weir_core::SlotSet;
 use weir_core::message::FeedMessage;
 use weir_core::release::ContentRelease;
-use weir_proxy::merge::NodeIndex;
-use weir_shard_node::feed::ring::{ResumePosition, RingPoll, SubscriberId};
-use weir_shard_node::shard::{MirrorShard, Outgoing};
-use weir_shard_node::store::StoreTime;
+use weir_proxy::NodeIndex;
+use weir_shard_node::{MirrorShard, Outgoing, ResumePosition, RingPoll, StoreTime, SubscriberId};
 
 use crate::coverage::Coverage;
 use crate::feed::Feed;

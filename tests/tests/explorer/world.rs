@@ -8,7 +8,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use weir_core::message::FromNode;
 use weir_core::{History, ResourceVersion, SlotSet};
-use weir_shard_node::shard::Outgoing;
+use weir_shard_node::Outgoing;
 use weir_tests::model::{ModelInterest, Pod, Upstream};
 
 use crate::client::{Client, ClientContext};
@@ -269,7 +269,7 @@ impl World {
     pub(crate) fn retry_log_requests(&mut self) {
         let (proxies, mut proxy_context) = self.proxies();
         for proxy in proxies {
-            proxy.apply(&mut proxy_context, weir_proxy::merge::Merges::retry_logs);
+            proxy.apply(&mut proxy_context, weir_proxy::Merges::retry_logs);
         }
     }
 

@@ -63,8 +63,7 @@ fn f15_a_copy_serves_from_its_snapshot_and_the_donor_serves_earlier_revisions() 
     script.feed(0, 5);
     let log = copied_log(&script, 2).unwrap();
     script.apply(1, &log).unwrap();
-    let windows: Vec<_> =
-        script.nodes.iter().filter_map(weir_shard_node::shard::MirrorShard::window).collect();
+    let windows: Vec<_> = script.nodes.iter().filter_map(weir_shard_node::MirrorShard::window).collect();
     assert_eq!((windows[0].floor, windows[1].floor), (rv(1), rv(2)));
     assert_eq!((windows[0].frontier, windows[1].frontier), (rv(5), rv(5)));
     assert_eq!(script.nodes[0].store().stats().live_objects, script.nodes[1].store().stats().live_objects);

@@ -5,7 +5,7 @@ use weir_core::message::{FromNode, ToNode};
 use crate::script::{Script, rv};
 
 /// Two nodes and credit for one event; node 1 hangs at 1 and node 0 has sent the event at 2.
-fn without_credit() -> (Script, weir_proxy::merge::InterestId) {
+fn without_credit() -> (Script, weir_proxy::InterestId) {
     let mut script = Script::new(2, 1);
     let id = script.open(1);
     (0..2).for_each(|node| script.exchange(node));

@@ -18,7 +18,7 @@ fn queued_for(script: &Script, node: usize) -> Vec<&'static str> {
 }
 
 /// Two shards with two replicas each. The event at 2 of shard 0 waits for shard 1, which is at 1.
-fn with_buffered_event() -> (Script, weir_proxy::merge::InterestId) {
+fn with_buffered_event() -> (Script, weir_proxy::InterestId) {
     let (mut script, id) = Script::replicated(2, 8);
     script.buffer_one_event();
     (script, id)

@@ -3,7 +3,7 @@
 use weir_core::message::{Change, FeedMessage, InterestEvent, ListChunk, ListId, LogRequest};
 use weir_core::statement::Statement;
 use weir_core::{History, SlotSet, SourceId};
-use weir_shard_node::feed::ring::{ResumePosition, Ring, RingBounds, RingPoll, SubscriberId};
+use weir_shard_node::{ResumePosition, Ring, RingBounds, RingPoll, SubscriberId};
 use weir_tests::model::ModelInterest;
 
 use crate::script::{Script, rv};

@@ -6,7 +6,7 @@ use weir_core::statement::Statement;
 use crate::script::{Script, rv, unbounded_window};
 
 /// One node at 2, with a pod written at 2. It has received the registration of a client at 1.
-fn with_client_behind() -> (Script, weir_proxy::merge::InterestId) {
+fn with_client_behind() -> (Script, weir_proxy::InterestId) {
     let mut script = Script::new(1, 8);
     script.write(0, "a");
     script.feed(0, 2);
@@ -170,7 +170,7 @@ fn g6_ids_are_never_used_twice() {
 }
 
 /// Two nodes; the event at 2 of node 0 waits for node 1, which is at 1.
-fn with_buffered_event() -> (Script, weir_proxy::merge::InterestId) {
+fn with_buffered_event() -> (Script, weir_proxy::InterestId) {
     let mut script = Script::new(2, 8);
     let id = script.open(1);
     (0..2).for_each(|node| script.exchange(node));

@@ -2,7 +2,7 @@
 
 use weir_core::message::{ShardReadError, SnapshotRequest, SnapshotStart};
 use weir_core::{ResourceVersion, SlotSet, WindowBounds};
-use weir_proxy::hub::{Hub, HubBounds, Read};
+use weir_proxy::{Hub, HubBounds, Read};
 use weir_tests::model::ModelInterest;
 
 use crate::script::{Script, rv, unbounded_window};

@@ -5,8 +5,8 @@ use weir_core::message::{
     CountRequest, Credit, FromNode, LogRequest, Open, OpenId, ShardReadError, SnapshotRequest, ToNode,
 };
 use weir_core::{History, SlotSet};
-use weir_proxy::merge::ShardIndex;
-use weir_shard_node::shard::SessionId;
+use weir_proxy::ShardIndex;
+use weir_shard_node::SessionId;
 use weir_tests::model::ModelInterest;
 
 use crate::script::{Script, pod_in, rv, unbounded_window};

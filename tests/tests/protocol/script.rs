@@ -9,8 +9,8 @@ use weir_core::message::{
 };
 use weir_core::statement::{Gap, Statement};
 use weir_core::{ResourceVersion, Slot, SlotSet, SourceId, WindowBounds};
-use weir_proxy::merge::{InterestId, LogRequestId, Merges, NodeIndex, Output};
-use weir_shard_node::shard::{MirrorShard, SessionId};
+use weir_proxy::{InterestId, LogRequestId, Merges, NodeIndex, Output};
+use weir_shard_node::{MirrorShard, SessionId};
 use weir_tests::model::{ModelInterest, Pod, Upstream};
 
 const SESSION: SessionId = SessionId(0);

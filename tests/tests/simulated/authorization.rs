@@ -4,7 +4,7 @@
 use std::time::Duration;
 use tokio::time::Instant;
 
-use weir_proxy::auth::DecisionLimits;
+use weir_proxy::DecisionLimits;
 use weir_sim::{PolicyRule, RequestLine, User};
 
 use crate::client::{BufferedResponse, Client, TIMEOUT};

@@ -2,7 +2,7 @@
 //! fault, with [`World::passed_for`].
 
 use weir_core::GroupVersionResource;
-use weir_proxy::pass::{Pass, Refusal};
+use weir_proxy::{Pass, Refusal};
 use weir_sim::{Node, Op, ResourceInfo, Scope, User};
 
 use crate::authorization::until;

@@ -2,7 +2,7 @@
 //! clients. The tests assert counts, not timings.
 
 use futures_util::future::join_all;
-use weir_proxy::flow_control::{ClientLimits, InFlightLimits};
+use weir_proxy::{ClientLimits, InFlightLimits};
 use weir_sim::{PolicyRule, User};
 
 use crate::client::{Client, Protocol, StreamingResponse, header};

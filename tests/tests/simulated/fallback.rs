@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use weir_proxy::pass::Pass;
+use weir_proxy::Pass;
 use weir_sim::{RequestLine, User};
 
 use crate::client::header;

@@ -22,17 +22,11 @@ use weir_core::{SlotSet, WindowBounds};
 use weir_daemon::{Lifecycle, StopCause, is_simulated};
 use weir_peer::members::{Members, NodeAddress, Resolve};
 use weir_peer::{Dialer, PeerPort, PeerServer};
-use weir_proxy::mirror::local_replicas::LocalReplicaOptions;
-use weir_proxy::mirror::registry::{Backing, Mirrors};
-use weir_proxy::peers::Peers;
-use weir_shard_node::feed::freshness::tick::TickNamespace;
-use weir_shard_node::follower::FollowTimeouts;
-use weir_shard_node::host::{Host, HostMetrics, HostParts};
-use weir_shard_node::rpc::ShardService;
-use weir_shard_node::rpc::feed::FeedService;
-use weir_shard_node::rpc::liveness::LivenessService;
-use weir_shard_node::rpc::metrics::ShardServiceMetrics;
-use weir_shard_node::rpc::mirrors::ServedMirrors;
+use weir_proxy::{Backing, LocalReplicaOptions, Mirrors, Peers};
+use weir_shard_node::{
+    FeedService, FollowTimeouts, Host, HostMetrics, HostParts, LivenessService, ServedMirrors, ShardService,
+    ShardServiceMetrics, TickNamespace,
+};
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
 
 use self::certificates::Certificates;

@@ -5,8 +5,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 use weir_core::ObjectKey;
 use weir_core::options::{Freshness, GetIntent};
-use weir_proxy::handler::get::get;
-use weir_proxy::pass::Pass;
+use weir_proxy::{Pass, get};
 
 use crate::world::World;
 

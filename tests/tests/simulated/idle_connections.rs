@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
-use weir_proxy::server::WRITE_TIMEOUT;
+use weir_proxy::WRITE_TIMEOUT;
 
 use crate::client::{Client, Protocol};
 use crate::oracle::Selection;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use weir_proxy::pass::Pass;
-use weir_shard_node::mirror_status::MirrorPhase;
+use weir_proxy::Pass;
+use weir_shard_node::MirrorPhase;
 use weir_sim::{InstanceHandle, RequestFilter, Sim, User};
 
 use crate::client::header;

@@ -1,8 +1,8 @@
 //! Tests of eviction at the memory limit in a proxy with local shards, and of its effect on clients. The tests
 //! trigger each check; the shard-node crate tests the periodic one.
 
-use weir_proxy::pass::{Pass, Refusal};
-use weir_shard_node::memory::MemoryHolder;
+use weir_proxy::{Pass, Refusal};
+use weir_shard_node::MemoryHolder;
 use weir_sim::RequestLine;
 
 use crate::oracle::{Collection, Selection};

@@ -1,6 +1,6 @@
 //! Requests that no mirror serves at the memory limit when nothing is left to evict.
 
-use weir_proxy::pass::Pass;
+use weir_proxy::Pass;
 
 use crate::oracle::Selection;
 use crate::world::World;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use weir_core::mirror::Representation;
 use weir_core::policy::Preload;
 use weir_core::{GroupResource, MirrorId};
-use weir_proxy::mirror::registry::MirrorState;
+use weir_proxy::MirrorState;
 use weir_sim::{Node, Op, RequestFilter, StoreKey};
 
 use crate::authorization::until;

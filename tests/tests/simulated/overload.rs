@@ -5,7 +5,7 @@
 
 use futures_util::future::join_all;
 use weir_core::message::EventKind;
-use weir_proxy::flow_control::RateLimit;
+use weir_proxy::RateLimit;
 use weir_sim::{PolicyRule, User};
 use weir_tests::checker::{ObservedList, Watch};
 

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures_util::future::BoxFuture;
 use weir_core::{GroupResource, Status};
-use weir_proxy::shard_prefix::ResourceNames;
+use weir_proxy::ResourceNames;
 
 use crate::world::{BOB, World};
 

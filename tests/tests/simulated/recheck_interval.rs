@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use weir_proxy::auth::UpstreamAuthorizers;
+use weir_proxy::UpstreamAuthorizers;
 use weir_sim::User;
 
 use crate::client::Client;

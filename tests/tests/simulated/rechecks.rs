@@ -4,7 +4,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use weir_core::GroupVersionResource;
-use weir_proxy::auth::RecheckLimits;
+use weir_proxy::RecheckLimits;
 use weir_sim::{Node, Op, PolicyRule, Preconditions, ResourceInfo, Scope, Sim, StoreKey, User};
 
 use crate::client::Client;

@@ -4,7 +4,7 @@ use futures_util::FutureExt;
 use weir_core::interest::Scope;
 use weir_core::options::Freshness;
 use weir_core::{History, ObjectKey};
-use weir_proxy::freshness::{ProofFallback, is_reached_upstream, prove};
+use weir_proxy::{ProofFallback, is_reached_upstream, prove};
 
 use crate::restores::delay_comparisons;
 use crate::world::World;

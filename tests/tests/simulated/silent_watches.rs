@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use weir_core::{GroupVersionResource, ResourceVersion};
-use weir_proxy::auth::UpstreamAuthorizers;
+use weir_proxy::UpstreamAuthorizers;
 use weir_sim::{Node, Op, Preconditions, ResourceInfo, Scope, Sim, StoreKey, User};
 
 use crate::stream::{Event, WatchStream};

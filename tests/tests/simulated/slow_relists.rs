@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use http::StatusCode;
 use tokio::time::{Instant, sleep, sleep_until};
 use weir_core::ResourceVersion;
-use weir_proxy::auth::UpstreamAuthorizers;
+use weir_proxy::UpstreamAuthorizers;
 use weir_sim::{Fault, InstanceId, RequestFilter, RequestLine};
 
 use crate::client::Client;

@@ -6,7 +6,7 @@ use serde_json::Value;
 use tokio::time::{Instant, interval};
 use weir_core::{GroupVersionResource, MirrorId};
 use weir_daemon::Retried;
-use weir_proxy::pass::Pass;
+use weir_proxy::Pass;
 use weir_sim::{Effect, Fault, InstanceId, Node, Op, Preconditions, Release, RequestFilter, Rule, StoreKey};
 
 use crate::client::{Client, TIMEOUT};

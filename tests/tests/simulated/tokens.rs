@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use weir_proxy::observe::{Observer, RequestRecord, RequestSink, Stage};
+use weir_proxy::{Observer, RequestRecord, RequestSink, Stage};
 use weir_sim::User;
 
 use crate::client::Client;

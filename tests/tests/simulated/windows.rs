@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use weir_core::ResourceVersion;
 use weir_core::continue_token::{ContinueToken, KeySpelling, TokenVersion};
-use weir_proxy::link::Link;
+use weir_proxy::Link;
 use weir_tests::checker::{Item, ObservedList, Watch};
 
 use crate::oracle::{Collection, HashRange, Selection};

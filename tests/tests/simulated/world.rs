@@ -25,25 +25,14 @@ use weir_daemon::clients::{ClientPort, ClientTls, ListenerCertificate};
 use weir_daemon::memory_pressure::MemoryPressure;
 use weir_daemon::reload::ReloadMetrics;
 use weir_daemon::{Lifecycle, StopCause};
-use weir_proxy::auth::{
-    Authorizer, AuthorizerOptions, PodReader, RbacReader, RecheckLimits, Rechecks, UpstreamAuthorizers,
-};
-use weir_proxy::drain::Drain;
-use weir_proxy::flow_control::{ClientLimiter, ClientLimits};
-use weir_proxy::handler::Proxy;
-use weir_proxy::mirror::Mirror;
-use weir_proxy::mirror::compaction::COMPACTION_INTERVAL;
-use weir_proxy::mirror::consistency::CHECK_INTERVAL;
-use weir_proxy::mirror::registry::{Backing, MirrorState, Mirrors};
-use weir_proxy::observe::Observer;
-use weir_proxy::passthrough::Passthrough;
-use weir_proxy::server::accept::ConnectionLimits;
-use weir_proxy::server::{HEADER_TIMEOUT, Server as ProxyServer, ServerOptions, WRITE_TIMEOUT};
-use weir_proxy::shard_prefix::ResourceNames;
 use weir_proxy::{
-    DEFAULT_DIRECT_READS, DEFAULT_RECHECK_RATE, IDLE_TIMEOUT, MirrorOptions, ProxyOptions, ProxyParts,
+    Authorizer, AuthorizerOptions, Backing, CHECK_INTERVAL, COMPACTION_INTERVAL, ClientLimiter, ClientLimits,
+    ConnectionLimits, DEFAULT_DIRECT_READS, DEFAULT_RECHECK_RATE, Drain, HEADER_TIMEOUT, IDLE_TIMEOUT,
+    Mirror, MirrorOptions, MirrorState, Mirrors, Observer, Passthrough, PodReader, Proxy, ProxyOptions,
+    ProxyParts, RbacReader, RecheckLimits, Rechecks, ResourceNames, Server as ProxyServer, ServerOptions,
+    UpstreamAuthorizers, WRITE_TIMEOUT,
 };
-use weir_shard_node::feed::freshness::tick::TickNamespace;
+use weir_shard_node::TickNamespace;
 use weir_sim::{Churn, ChurnShape, ClusterConfig, PolicyRule, RequestLine, Sim, SimConfig, User};
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
 

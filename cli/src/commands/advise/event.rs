@@ -3,9 +3,7 @@
 use http::Request;
 use weir_core::GroupResource;
 use weir_core::policy::{MirrorPolicy, is_never_mirrored};
-use weir_proxy::MAX_DIRECT_OBJECTS;
-use weir_proxy::pass::{Pass, PassReason};
-use weir_proxy::request::{ReadRequest, Target};
+use weir_proxy::{MAX_DIRECT_OBJECTS, Pass, PassReason, ReadRequest, Target};
 
 /// The verbs of reads.
 pub(super) const VERBS: [&str; 3] = ["get", "list", "watch"];

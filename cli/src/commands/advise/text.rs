@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use weir_proxy::pass::PassReason;
+use weir_proxy::PassReason;
 
 use super::report::{Client, Counts, Report};
 use super::tally::KUBELETS;

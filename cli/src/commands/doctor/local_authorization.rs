@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
-use weir_proxy::auth::{Authorizer, AuthorizerOptions, RbacReader, UpstreamAuthorizers};
+use weir_proxy::{Authorizer, AuthorizerOptions, RbacReader, UpstreamAuthorizers};
 use weir_upstream::Upstream;
 
 use super::report::Check;

@@ -2,8 +2,8 @@
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde_json::{Value, json};
-use weir_proxy::auth::UpstreamAuthorizers;
-use weir_shard_node::feed::freshness::tick::{self, TickNamespace};
+use weir_proxy::UpstreamAuthorizers;
+use weir_shard_node::{TICK_NAME, TickNamespace};
 
 use super::ProcessRole;
 use super::report::{Check, Outcome, causes};
@@ -95,7 +95,7 @@ impl Needs {
 
     /// Ticks are granted by resource, so one is enough.
     async fn check_ticks(&self, session: &Session, namespace: &str) -> Result<Check, RequestError> {
-        let action = format!("patch {} in the namespace {namespace}", tick::NAME);
+        let action = format!("patch {TICK_NAME} in the namespace {namespace}");
         let check = Check::new(format!("weir may {action}"));
         let rules = self.scope.tick_rules();
         let mut allowed = Vec::new();

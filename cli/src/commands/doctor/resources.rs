@@ -5,8 +5,7 @@ use std::collections::BTreeSet;
 use weir_core::GroupResource;
 use weir_core::mirror::Representation;
 use weir_core::policy::{self, NamedResource};
-use weir_shard_node::feed_registry::configured;
-use weir_shard_node::feed_registry::starting::{self, DiscoveryError};
+use weir_shard_node::{DiscoveryError, describe, version_to_load};
 use weir_upstream::Upstream;
 
 use super::report::{Check, Outcome, Report, causes};
@@ -59,9 +58,9 @@ async fn check_mirror(upstream: &Upstream, named: &NamedResource) -> Check {
         return check.warn(problem, "weir cannot serve events exactly").with_remedy(REMOVE);
     }
     let discovery = async {
-        let resource = configured::version_to_load(upstream, named).await?;
+        let resource = version_to_load(upstream, named).await?;
         let version = resource.version.clone();
-        starting::describe(upstream, &resource.mirrored_as(Representation::JSON)).await?;
+        describe(upstream, &resource.mirrored_as(Representation::JSON)).await?;
         Ok::<_, DiscoveryError>(version)
     };
     let error = match discovery.await {

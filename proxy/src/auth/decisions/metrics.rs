@@ -28,7 +28,7 @@ pub(in crate::auth) enum DecisionSource {
 
 /// Decision counters. Clones share the values.
 #[derive(Clone, Debug)]
-pub struct DecisionMetrics {
+pub(crate) struct DecisionMetrics {
     family: Family<[(&'static str, &'static str); 1], Counter>,
     /// The family's counters, indexed by [`DecisionSource`] to avoid a lookup per request.
     counters: [Counter; 7],

@@ -35,7 +35,7 @@ pub(super) struct Listener {
 
 /// A watch's handle to a hub. Dropping the last one closes the interest.
 #[derive(Debug)]
-pub struct Lease {
+pub(crate) struct Lease {
     fanout: Arc<Fanout>,
     cell: Arc<HubCell>,
     listener: Arc<Listener>,
@@ -67,7 +67,7 @@ impl Lease {
 
     /// The revision up to which all events have been released. Call it before reading: a read to the hub's
     /// end then covers that revision.
-    pub fn frontier(&self) -> ResourceVersion {
+    pub(crate) fn frontier(&self) -> ResourceVersion {
         self.fanout.frontier_of(self.cell.id)
     }
 
@@ -98,7 +98,7 @@ impl Lease {
 
     /// Takes a new lease on the same interest, which opens a new hub if this one has ended.
     #[must_use]
-    pub fn renew(&self) -> Self {
+    pub(crate) fn renew(&self) -> Self {
         self.fanout.follow(&self.cell.interest)
     }
 
@@ -117,12 +117,12 @@ impl Lease {
     }
 
     /// The leased interest.
-    pub fn interest(&self) -> &Arc<Interest> {
+    pub(crate) fn interest(&self) -> &Arc<Interest> {
         &self.cell.interest
     }
 
     /// The mirror's shards.
-    pub fn shards(&self) -> &Shards {
+    pub(crate) fn shards(&self) -> &Shards {
         self.fanout.shards()
     }
 }

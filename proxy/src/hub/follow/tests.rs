@@ -10,7 +10,7 @@ use weir_core::message::{Change, ChangeKind, FeedMessage, ListChunk, ListId};
 use weir_core::object::{Object, ObjectSchema};
 use weir_core::selector::FieldTable;
 use weir_core::{GroupVersionResource, SourceId, Statement, WindowBounds};
-use weir_shard_node::shard::cell::ShardCell;
+use weir_shard_node::ShardCell;
 
 use super::*;
 use crate::hub::delivery::DeliveryMetrics;

@@ -9,23 +9,23 @@ type Label = [(&'static str, String); 1];
 
 /// Consistency check metrics by resource. Clones share the values.
 #[derive(Clone, Debug, Default)]
-pub struct CheckMetrics {
+pub(crate) struct CheckMetrics {
     checks: Family<Label, Counter>,
     failures: Family<Label, Counter>,
 }
 
 /// The counters of one resource.
 #[derive(Clone, Debug, Default)]
-pub struct CheckCounts {
+pub(crate) struct CheckCounts {
     /// Conclusive checks.
-    pub checks: Counter,
+    pub(crate) checks: Counter,
     /// Checks that found a difference from upstream.
-    pub failures: Counter,
+    pub(crate) failures: Counter,
 }
 
 impl CheckMetrics {
     /// Registers the metrics.
-    pub fn register(&self, registry: &mut Registry) {
+    pub(crate) fn register(&self, registry: &mut Registry) {
         let Self { checks, failures } = self;
         registry.register(
             "self_checks",
@@ -40,7 +40,7 @@ impl CheckMetrics {
     }
 
     /// The counters for `resource`.
-    pub fn of(&self, resource: &GroupResource) -> CheckCounts {
+    pub(crate) fn of(&self, resource: &GroupResource) -> CheckCounts {
         let label = [("resource", resource.to_string())];
         let of = |family: &Family<Label, Counter>| family.get_or_create(&label).clone();
         CheckCounts { checks: of(&self.checks), failures: of(&self.failures) }

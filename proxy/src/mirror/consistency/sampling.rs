@@ -9,7 +9,7 @@ use weir_core::interest::{Interest, Scope};
 use weir_core::mirror::JsonForm;
 use weir_core::selector::LabelSelector;
 use weir_core::shard_selector::ShardSelector;
-use weir_shard_node::feed::freshness::scope::Detail;
+use weir_shard_node::Detail;
 
 use super::{ConsistencyChecker, UpstreamSample};
 

@@ -24,9 +24,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::info;
 use weir_core::{History, ResourceVersion, SlotSet, WindowBounds};
 use weir_daemon::{Lag, aligned_interval};
-use weir_shard_node::follower::passive::{PassiveError, PassiveFollower};
-use weir_shard_node::peers::PeerNodes;
-use weir_shard_node::shard::cell::ShardCell;
+use weir_shard_node::{PassiveError, PassiveFollower, PeerNodes, ShardCell};
 
 use crate::link::Link;
 use crate::mirror::Mirror;

@@ -18,7 +18,7 @@ use crate::peers::names::{NameSets, Translated};
 
 /// A node's message or a change of its session, delivered in order.
 #[derive(Clone, Debug)]
-pub enum SessionEvent {
+pub(crate) enum SessionEvent {
     /// A session started with a node that holds these slots.
     Up(SlotSet),
     /// A message from the node.
@@ -31,7 +31,7 @@ pub enum SessionEvent {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaStatus {
     /// The node's slots.
-    pub slots: SlotSet,
+    pub(crate) slots: SlotSet,
     /// The node's history.
     pub history: History,
     /// The last reported floor and frontier.
@@ -98,22 +98,22 @@ impl RemoteMirror {
     }
 
     /// The mirror's ID.
-    pub fn id(&self) -> &MirrorId {
+    pub(crate) fn id(&self) -> &MirrorId {
         &self.id
     }
 
     /// Subscribes to the spec that the node reports.
-    pub fn spec(&self) -> watch::Receiver<Option<Arc<MirrorSpec>>> {
+    pub(crate) fn spec(&self) -> watch::Receiver<Option<Arc<MirrorSpec>>> {
         self.spec.subscribe()
     }
 
     /// Subscribes to the details that responses copy from upstream.
-    pub fn facts(&self) -> watch::Receiver<Option<Arc<MirrorFacts>>> {
+    pub(crate) fn facts(&self) -> watch::Receiver<Option<Arc<MirrorFacts>>> {
         self.facts.subscribe()
     }
 
     /// Subscribes to the node's reason for rejecting the mirror, if any.
-    pub fn refused(&self) -> watch::Receiver<Option<UnmirroredReason>> {
+    pub(crate) fn refused(&self) -> watch::Receiver<Option<UnmirroredReason>> {
         self.refused.subscribe()
     }
 

@@ -31,7 +31,7 @@ const WELCOME_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a session ended.
 #[derive(Debug, thiserror::Error)]
-pub enum SessionError {
+pub(crate) enum SessionError {
     /// The node cannot be reached.
     #[error("connect")]
     Dial(#[from] DialError),

@@ -10,7 +10,7 @@ use super::{NextFrame, ProxyBody};
 use crate::flow_control::{ByteCharge, RequestGuard};
 
 /// A response body that holds its request guard.
-pub struct GuardedBody {
+pub(crate) struct GuardedBody {
     pub(super) body: ProxyBody,
     guard: RequestGuard,
     charge: Option<ByteCharge>,

@@ -8,7 +8,7 @@ use bytes::{Buf, BufMut, Bytes};
 
 /// A sequence of byte ranges, read as one buffer.
 #[derive(Clone, Debug, Default)]
-pub struct Segments {
+pub(crate) struct Segments {
     parts: Parts,
     /// The index of the first range with unread bytes. `offset` is the position within it.
     first: usize,
@@ -25,7 +25,7 @@ enum Parts {
 
 impl Segments {
     /// Appends a range.
-    pub fn push(&mut self, part: Bytes) {
+    pub(crate) fn push(&mut self, part: Bytes) {
         if part.is_empty() {
             return;
         }
@@ -37,17 +37,17 @@ impl Segments {
     }
 
     /// The number of unread bytes.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.remaining
     }
 
     /// Whether no unread bytes remain.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.remaining == 0
     }
 
     /// The unread ranges.
-    pub fn parts(&self) -> impl Iterator<Item = Bytes> {
+    pub(crate) fn parts(&self) -> impl Iterator<Item = Bytes> {
         self.unread().map(|(part, from)| part.slice(from..))
     }
 

@@ -18,7 +18,7 @@ const MAX_EVENT_HEADER: usize = 4 + 8 + 4 * 6;
 
 /// The watch event encoder for one mirror.
 #[derive(Clone, Debug)]
-pub struct EventEncoder(Layout);
+pub(crate) struct EventEncoder(Layout);
 
 #[derive(Clone, Debug)]
 enum Layout {
@@ -37,7 +37,7 @@ enum Layout {
 
 impl EventEncoder {
     /// Creates the encoder for a mirror of objects.
-    pub fn new(spec: &MirrorSpec) -> Self {
+    pub(crate) fn new(spec: &MirrorSpec) -> Self {
         Self(match spec.id.representation.format() {
             Format::Json => Layout::json(spec),
             Format::Protobuf => {

@@ -13,7 +13,7 @@ use weir_core::message::{Change, ChangeKind, FeedMessage, ListChunk, ListId};
 use weir_core::object::ObjectSchema;
 use weir_core::selector::FieldTable;
 use weir_core::{MirrorId, SlotSet, SourceId, Statement, WindowBounds};
-use weir_shard_node::shard::cell::ShardCell;
+use weir_shard_node::ShardCell;
 
 use super::*;
 use crate::drain::Drain;

@@ -10,7 +10,7 @@ use weir_core::{Checksum, RequestTarget, ResourceVersion, Slot, SlotSet};
 use weir_upstream::{Connection, Instance, Purpose, Role};
 
 use crate::feed::error::{ReadError, with_timeout};
-use crate::feed::freshness::scope::{self, Detail, Entry};
+use crate::feed::freshness::scope::{self, Detail, ScopeEntry};
 use crate::feed::list::{ListingError, read_items};
 use crate::feed::page_retry::PageRetry;
 use crate::feed::request::{self, RequestError};
@@ -23,7 +23,7 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) struct SlotChecksums(Vec<Checksum>);
 
 struct MetadataPage {
-    entries: Vec<Entry>,
+    entries: Vec<ScopeEntry>,
     continue_token: Option<String>,
 }
 
@@ -58,7 +58,7 @@ async fn read_page(
     let format = scope::format_of(response.headers());
     let schema = ObjectSchema::bare();
     let parse = |item: &[u8]| {
-        Entry::read(item, &schema, Detail::Metadata)
+        ScopeEntry::read(item, &schema, Detail::Metadata)
             .map_err(|source| ListingError::from(RequestError::Body { path: path.to_owned(), source }))
     };
     let (entries, envelope) = read_items(response.into_body(), format, None, parse).await?;

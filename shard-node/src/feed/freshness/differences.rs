@@ -2,13 +2,13 @@
 
 use weir_core::Object;
 
-use super::scope::{Entry, ScopeContent};
+use super::scope::{ScopeContent, ScopeEntry};
 
 /// Counts the differences between upstream's content and objects that arrive in key order.
 #[derive(Debug)]
 pub struct Differences<'a> {
     /// The entries behind the last object.
-    entries: &'a [Entry],
+    entries: &'a [ScopeEntry],
     count: usize,
 }
 
@@ -35,7 +35,7 @@ impl<'a> Differences<'a> {
 impl ScopeContent {
     /// Counts the objects that differ or exist on one side only; `None` if the content is incomplete.
     /// `objects` must be in key order.
-    pub fn differing<'a>(&self, objects: impl Iterator<Item = &'a Object>) -> Option<usize> {
+    pub(crate) fn differing<'a>(&self, objects: impl Iterator<Item = &'a Object>) -> Option<usize> {
         let mut differences = Differences::of(self)?;
         objects.for_each(|object| differences.add(object));
         Some(differences.count())

@@ -16,14 +16,14 @@ use crate::feed::verify::newest_revision;
 use crate::feed::watch::WatchError;
 
 /// The result of a probe, for the feed's own use.
-pub struct ProbeResponse {
+pub(crate) struct ProbeResponse {
     pub(crate) topic: ProbeTopic,
     /// Upstream's revision in the response; `None` if it rejected the probe or the tick failed.
-    pub revision: Option<ResourceVersion>,
+    pub(crate) revision: Option<ResourceVersion>,
     /// The feed's frontier when the probe was sent. A lower revision means a stale response or a rollback.
-    pub frontier: ResourceVersion,
+    pub(crate) frontier: ResourceVersion,
     /// Whether the feed is behind the revision and a caller requested a catch-up.
-    pub catches_up: bool,
+    pub(crate) catches_up: bool,
     pub(crate) rejection: Option<ProbeRejection>,
 }
 
@@ -45,7 +45,7 @@ pub(crate) struct Probe {
 
 impl ProbeResponse {
     /// Whether upstream rejected the probe.
-    pub fn is_refusal(&self) -> bool {
+    pub(crate) fn is_refusal(&self) -> bool {
         self.rejection.is_some()
     }
 }

@@ -24,7 +24,7 @@ use crate::feed::list::read_items;
 use crate::feed::request::{self, RequestError};
 
 /// The most objects in a scope that is read with digests. Whole objects can be a thousand times larger.
-pub const MAX_DIGESTED: usize = 200;
+pub(crate) const MAX_DIGESTED: usize = 200;
 
 /// The `Accept` value for metadata only. Protobuf costs upstream a third of JSON, which is the fallback.
 pub(crate) const ACCEPT_METADATA_LIST: &str = "application/vnd.kubernetes.protobuf;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1, \
@@ -49,13 +49,13 @@ pub enum Detail {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScopeContent {
     revision: ResourceVersion,
-    entries: Vec<Entry>,
+    entries: Vec<ScopeEntry>,
     pub(super) is_whole: bool,
 }
 
 /// One object.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Entry {
+pub struct ScopeEntry {
     /// Its key.
     pub key: ObjectKey,
     /// `metadata.uid`.
@@ -70,7 +70,7 @@ pub struct Entry {
 type BodyError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Reads a scope. If it exceeds the object limit, the result is incomplete.
-pub async fn fetch(
+pub(crate) async fn fetch(
     connection: &Connection,
     spec: &MirrorSpec,
     scope: &Scope,
@@ -133,7 +133,7 @@ async fn decode_list(response: Response<Incoming>, detail: Detail) -> Result<Sco
     let format = format_of(response.headers());
     // JSON needs a whole scan to be validated.
     let schema = if format == Format::Protobuf { ObjectSchema::identity() } else { ObjectSchema::bare() };
-    let parse = |item: &[u8]| Entry::read(item, &schema, detail);
+    let parse = |item: &[u8]| ScopeEntry::read(item, &schema, detail);
     let (entries, envelope) = read_items(response.into_body(), format, None, parse).await?;
     let is_whole = envelope.continue_token.is_none();
     Ok(ScopeContent { is_whole, ..ScopeContent::whole(envelope.resource_version, entries) })
@@ -158,14 +158,14 @@ impl Detail {
 
 impl ScopeContent {
     /// Creates the complete content of a scope at a revision.
-    pub fn whole(revision: ResourceVersion, mut entries: Vec<Entry>) -> Self {
+    pub fn whole(revision: ResourceVersion, mut entries: Vec<ScopeEntry>) -> Self {
         // Upstream lists in key order, but the comparison should not depend on that.
         entries.sort_by(|a, b| a.key.cmp(&b.key));
         Self { revision, entries, is_whole: true }
     }
 
     /// Its objects, in key order.
-    pub fn entries(&self) -> &[Entry] {
+    pub fn entries(&self) -> &[ScopeEntry] {
         &self.entries
     }
 
@@ -175,7 +175,7 @@ impl ScopeContent {
     }
 
     /// Whether everything in the scope was read.
-    pub fn is_whole(&self) -> bool {
+    pub(crate) fn is_whole(&self) -> bool {
         self.is_whole
     }
 
@@ -190,7 +190,7 @@ impl ScopeContent {
     }
 }
 
-impl Entry {
+impl ScopeEntry {
     pub(crate) fn read(item: &[u8], schema: &ObjectSchema, detail: Detail) -> Result<Self, BodyError> {
         let scanned = schema.scan(item)?;
         Ok(Self {
@@ -225,8 +225,8 @@ mod tests {
         Object::parse(&Bytes::from(raw), &ObjectSchema::new(table).unwrap()).unwrap()
     }
 
-    fn entry(object: &Object, digest: Option<u64>) -> Entry {
-        Entry { key: object.key().clone(), uid: object.uid().into(), rv: object.rv(), digest }
+    fn entry(object: &Object, digest: Option<u64>) -> ScopeEntry {
+        ScopeEntry { key: object.key().clone(), uid: object.uid().into(), rv: object.rv(), digest }
     }
 
     #[test]
@@ -258,7 +258,7 @@ mod tests {
         let named = Scope { namespace: None, name: Some("b".into()) };
         for (keys, expected) in [(["a", "b", "b2"], &["b"][..]), (["a/b", "b/a", "c/b"], &["a/b", "c/b"])] {
             let entry =
-                |key| Entry { key: ObjectKey::parse(key).unwrap(), ..entry(&object("a", "1", 5), None) };
+                |key| ScopeEntry { key: ObjectKey::parse(key).unwrap(), ..entry(&object("a", "1", 5), None) };
             let part = ScopeContent::whole(ResourceVersion::new(9), keys.map(entry).into()).within(&named);
             assert_eq!(part.entries().iter().map(|entry| entry.key.as_str()).collect::<Vec<_>>(), expected);
         }
@@ -270,11 +270,14 @@ mod tests {
         let metadata = Message::default().text(1, "a").text(3, "n").text(5, "1").text(6, "5");
         let message = Message::default().nested(1, &metadata).into_bytes();
         for item in [&json.bytes()[..], &message] {
-            let read = |detail| Entry::read(item, &ObjectSchema::bare(), detail).unwrap();
+            let read = |detail| ScopeEntry::read(item, &ObjectSchema::bare(), detail).unwrap();
             assert_eq!(read(Detail::Metadata), entry(&json, None));
             assert_eq!(read(Detail::Bytes), entry(&json, Some(fnv1a64(item))));
         }
-        assert!(Entry::read(b"{}", &ObjectSchema::bare(), Detail::Metadata).is_err(), "no resourceVersion");
+        assert!(
+            ScopeEntry::read(b"{}", &ObjectSchema::bare(), Detail::Metadata).is_err(),
+            "no resourceVersion"
+        );
     }
 
     #[test]

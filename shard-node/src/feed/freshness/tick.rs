@@ -29,7 +29,7 @@ use crate::feed::metrics::FeedCounters;
 use crate::feed::request::{self, RequestError};
 
 /// The name of every tick object.
-pub const NAME: &str = "weir-tick";
+pub const TICK_NAME: &str = "weir-tick";
 /// The annotation that is written.
 const ANNOTATION: &str = "weir.dev/tick";
 /// The minimum interval between a feed's ticks: at most five a second, as each can reach every watcher.
@@ -54,7 +54,7 @@ pub struct NotANamespace;
 
 /// Writes the ticks of one mirror.
 #[derive(Debug)]
-pub struct Tick {
+pub(crate) struct Tick {
     path: String,
     counters: FeedCounters,
     schedule: Mutex<TickSchedule>,
@@ -114,8 +114,8 @@ impl std::fmt::Display for TickNamespace {
 
 impl Tick {
     /// Creates the tick of a mirror; `None` for a cluster-scoped resource.
-    pub fn of(spec: &MirrorSpec, namespace: &TickNamespace, counters: &FeedCounters) -> Option<Self> {
-        let object = RequestTarget::collection(&spec.id.resource, Some(&namespace.0)).with_segment(NAME);
+    pub(crate) fn of(spec: &MirrorSpec, namespace: &TickNamespace, counters: &FeedCounters) -> Option<Self> {
+        let object = RequestTarget::collection(&spec.id.resource, Some(&namespace.0)).with_segment(TICK_NAME);
         let schedule = Mutex::new(TickSchedule { next: Instant::now(), has_failed: false });
         // Use a fixed field manager, independent of the User-Agent.
         let path = object.with_param("fieldManager", "weir").to_string();

@@ -13,15 +13,15 @@ const CUSTOM_WATCH_FACTOR: u64 = 3;
 
 /// The timeouts of a feed's upstream requests.
 #[derive(Clone, Copy, Debug)]
-pub struct ReflectorTimeouts {
+pub(crate) struct ReflectorTimeouts {
     /// The minimum `timeoutSeconds` of a main watch.
-    pub watch_at_least: Duration,
+    pub(crate) watch_at_least: Duration,
     /// The maximum `timeoutSeconds` of a main watch.
-    pub watch_at_most: Duration,
+    pub(crate) watch_at_most: Duration,
     /// The timeout for a response or for one page of a list.
-    pub response: Duration,
+    pub(crate) response: Duration,
     /// The interval at which a feed checks whether it is idle. It scales the whole schedule of an idle feed.
-    pub idle_check: Duration,
+    pub(crate) idle_check: Duration,
 }
 
 impl ReflectorTimeouts {

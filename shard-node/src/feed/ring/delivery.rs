@@ -37,7 +37,7 @@ impl Ring {
     }
 
     /// Removes all subscribers.
-    pub fn end(&mut self) {
+    pub(crate) fn end(&mut self) {
         self.subscribers.clear();
     }
 

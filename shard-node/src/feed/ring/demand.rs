@@ -18,7 +18,7 @@ pub struct SubscriberDemand {
     /// The position of a subscriber that is ahead of both the feed and upstream's last known revision.
     pub ahead: Option<ResourceVersion>,
     /// Whether a subscriber holds objects serialized by a release other than the current one.
-    pub rewritten: bool,
+    pub(crate) rewritten: bool,
 }
 
 impl Ring {
@@ -93,7 +93,7 @@ impl Ring {
 
 impl SubscriberDemand {
     /// Whether there is no demand.
-    pub fn is_nothing(&self) -> bool {
+    pub(crate) fn is_nothing(&self) -> bool {
         *self == Self::default()
     }
 }

@@ -14,7 +14,7 @@ use weir_core::message::{FeedMessage, ListChunk, ListId};
 
 /// How long a complete list is kept for further empty subscribers, so that nodes that restart together share
 /// it.
-pub const LIST_RETENTION: Duration = Duration::from_secs(10);
+pub(crate) const LIST_RETENTION: Duration = Duration::from_secs(10);
 
 /// The buffered lists.
 #[derive(Debug)]

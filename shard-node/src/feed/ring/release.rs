@@ -26,7 +26,7 @@ pub(super) struct ReleaseState {
 
 /// The prerequisite for delivering a release's events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReleasePrerequisite {
+pub(crate) enum ReleasePrerequisite {
     /// Nothing.
     Nothing,
     /// A digest: a subscriber holds objects that another release serialized.
@@ -38,7 +38,7 @@ pub enum ReleasePrerequisite {
 impl Ring {
     /// Records the release that serializes all further events, with its digest of the earlier content.
     /// Without a digest, either no subscriber holds another release's objects or a list follows.
-    pub fn set_release(&mut self, release: Release, digest: Option<MirrorDigest>) {
+    pub(crate) fn set_release(&mut self, release: Release, digest: Option<MirrorDigest>) {
         let before = self.serializer.release.replace(release);
         let is_changed = before.is_some_and(|before| before != release);
         if digest.is_some() || is_changed {
@@ -89,7 +89,7 @@ impl Ring {
     }
 
     /// The prerequisite for delivering this release's events to the current subscribers.
-    pub fn prerequisite_for(&self, release: Release) -> ReleasePrerequisite {
+    pub(crate) fn prerequisite_for(&self, release: Release) -> ReleasePrerequisite {
         let remaining = self.current_subscribers().filter(|subscriber| subscriber.reached > self.expired_at);
         remaining
             .map(|subscriber| self.prerequisite_of(subscriber, release))

@@ -31,7 +31,7 @@ pub(crate) struct EventBatch {
 
 /// The reason why a BOOKMARK event, an ERROR event or a row cannot be decoded.
 #[derive(Debug, thiserror::Error)]
-pub enum UnreadableEvent {
+pub(crate) enum UnreadableEvent {
     /// Invalid JSON.
     #[error(transparent)]
     Json(#[from] serde_json::Error),

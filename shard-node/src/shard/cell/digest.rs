@@ -16,7 +16,10 @@ const SCAN_CHUNK_OBJECTS: usize = 256;
 impl ShardCell {
     /// Handles the announcement of the release that serializes the following events. Returns false if it
     /// serializes the stored objects differently; the writer is then `ContentRelease::Others` until the next list.
-    pub async fn on_written(&self, ReleaseAnnouncement { release, digest }: &ReleaseAnnouncement) -> bool {
+    pub(crate) async fn on_written(
+        &self,
+        ReleaseAnnouncement { release, digest }: &ReleaseAnnouncement,
+    ) -> bool {
         let is_same = match digest {
             None => true,
             Some(digest) => self.matches_digest(digest).await,
@@ -27,7 +30,7 @@ impl ShardCell {
     }
 
     /// Records which apiserver release serialized the stored objects.
-    pub fn set_writer(&self, writer: ContentRelease) {
+    pub(crate) fn set_writer(&self, writer: ContentRelease) {
         self.shard.write().set_writer(writer);
     }
 

@@ -6,9 +6,7 @@ use std::io::Write;
 use std::sync::{Arc, Mutex};
 
 use weir_daemon::is_simulated;
-use weir_proxy::observe::Observer;
-use weir_proxy::observe::PassedTotal;
-use weir_proxy::pass::Pass;
+use weir_proxy::{Observer, Pass, PassedTotal};
 
 /// The most repeats in one world.
 const MAX_REPEATS: usize = 50;

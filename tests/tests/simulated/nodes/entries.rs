@@ -24,8 +24,7 @@ async fn a_compressed_list_survives_the_loss_of_a_replica_and_is_never_short() {
     let maps = world.collection("configmaps");
     world.wait_for_sync(&maps).await;
     let at = world.mirror(&maps).window().unwrap().frontier;
-    let has_all =
-        |link: &weir_proxy::link::Link| link.status().is_some_and(|status| status.window.frontier >= at);
+    let has_all = |link: &weir_proxy::Link| link.status().is_some_and(|status| status.window.frontier >= at);
     world
         .until("all replicas have the objects", || world.mirror(&maps).shards().links().values().all(has_all))
         .await;

@@ -1,7 +1,7 @@
 //! A resource that cannot be listed or does not fit in memory is passed through until it can be mirrored.
 //! Other mirrors are unaffected.
 
-use weir_shard_node::memory::{MemoryHolder, MemoryLimiter, MemoryLimits, MemoryMetrics};
+use weir_shard_node::{MemoryHolder, MemoryLimiter, MemoryLimits, MemoryMetrics};
 use weir_sim::RequestFilter;
 
 use crate::oracle::Selection;

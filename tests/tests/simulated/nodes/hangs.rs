@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use weir_shard_node::follower::FollowTimeouts;
+use weir_shard_node::FollowTimeouts;
 use weir_tests::checker::ObservedList;
 
 use crate::faults::{finish, watchers};

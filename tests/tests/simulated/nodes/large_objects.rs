@@ -1,7 +1,7 @@
 //! Lists of large objects are exact however little memory they may reserve, and outlast a pause of their shard.
 
 use futures_util::future::join_all;
-use weir_proxy::pass::Pass;
+use weir_proxy::Pass;
 
 use crate::world::{Settings, World};
 

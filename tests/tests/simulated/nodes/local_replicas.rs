@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use weir_core::ResourceVersion;
 use weir_core::interest::Interest;
-use weir_proxy::mirror::status::ReplicaReport;
+use weir_proxy::ReplicaReport;
 use weir_tests::checker::ObservedList;
 
 use super::restarts::feed_node;

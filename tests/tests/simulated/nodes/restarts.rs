@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 use weir_core::{MirrorId, ResourceVersion, rendezvous};
 use weir_peer::members::NodeAddress;
-use weir_proxy::mirror::registry::MirrorState;
+use weir_proxy::MirrorState;
 use weir_sim::Release;
 use weir_tests::checker::ObservedList;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use weir_core::History;
-use weir_shard_node::follower::FollowTimeouts;
+use weir_shard_node::FollowTimeouts;
 use weir_sim::{RequestFilter, RequestLine};
 
 use crate::oracle::Selection;

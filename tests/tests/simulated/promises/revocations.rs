@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
-use weir_proxy::auth::UpstreamAuthorizers;
+use weir_proxy::UpstreamAuthorizers;
 
 use super::{assert_seconds, timed};
 use crate::client::Client;

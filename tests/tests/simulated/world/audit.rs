@@ -3,10 +3,7 @@
 use std::path::PathBuf;
 
 use weir_daemon::Lifecycle;
-use weir_proxy::audit::file::{FileOptions, LogFile};
-use weir_proxy::audit::webhook::Webhook;
-use weir_proxy::audit::{Audit, Sink};
-use weir_proxy::auth::audit_policy::AuditPolicy;
+use weir_proxy::{Audit, AuditPolicy, FileOptions, LogFile, Sink, Webhook};
 
 use super::cluster::Directory;
 use super::{Settings, World};

@@ -6,10 +6,8 @@ use std::time::Duration;
 use prometheus_client::registry::Registry;
 use tokio::time::Instant;
 use weir_daemon::memory_pressure::MemoryPressure;
-use weir_proxy::mirror::registry::Mirrors;
-use weir_proxy::pass::{Pass, Refusal};
-use weir_shard_node::memory::{MemoryHolder, MemoryLimiter, MemoryLimits, MemoryMetrics};
-use weir_shard_node::shard::cell::ShardCell;
+use weir_proxy::{Mirrors, Pass, Refusal};
+use weir_shard_node::{MemoryHolder, MemoryLimiter, MemoryLimits, MemoryMetrics, ShardCell};
 use weir_sim::{Fault, InstanceId, Node, Op, RequestFilter};
 
 use super::World;

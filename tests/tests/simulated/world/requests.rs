@@ -1,7 +1,7 @@
 //! Queries on upstream's request log. weir's own requests name their purpose in the User-Agent;
 //! passed-through ones keep the client's.
 
-use weir_proxy::pass::Pass;
+use weir_proxy::Pass;
 use weir_sim::RequestLine;
 
 use super::World;

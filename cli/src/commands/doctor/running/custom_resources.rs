@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use http::StatusCode;
 use weir_core::policy::MirrorPolicy;
 use weir_core::{GroupResource, GroupVersionResource};
-use weir_proxy::pass::PassReason;
+use weir_proxy::PassReason;
 
 use super::Process;
 use super::release::Release;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use proptest::prelude::*;
 use weir_core::WindowBounds;
 use weir_core::message::FeedMessage;
-use weir_shard_node::shard::{MirrorShard, SessionId};
+use weir_shard_node::{MirrorShard, SessionId};
 
 use super::session::{KEYS, TestUpstream, by_name};
 use super::*;

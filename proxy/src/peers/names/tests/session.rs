@@ -13,7 +13,7 @@ use weir_core::object::ObjectSchema;
 use weir_core::selector::{FieldTarget, FieldTerm, LabelSelector};
 use weir_core::statement::{SourceId, Statement};
 use weir_core::{History, Object, ResourceVersion, SlotSet, WindowBounds};
-use weir_shard_node::shard::{MirrorShard, SessionId};
+use weir_shard_node::{MirrorShard, SessionId};
 
 use super::super::{NameSets, Translated};
 

@@ -1,6 +1,7 @@
 //! Tests of lists in the ring: their readers, sharing and backpressure.
 
 use super::*;
+use crate::feed::ring::lists::LIST_RETENTION;
 
 const THIRD: SubscriberId = SubscriberId(2);
 
