@@ -198,11 +198,6 @@ impl LoadClient {
         }))
     }
 
-    /// Its connection options.
-    pub(crate) fn options(&self) -> ClientOptions {
-        self.0.options
-    }
-
     /// Drops all connections immediately, like a process exit.
     pub(crate) fn disconnect(&self) {
         self.0.disconnected.cancel();

@@ -41,12 +41,6 @@ impl Latency {
         self.0.saturating_record(u64::try_from(latency.as_micros()).unwrap_or(MAX_MICROS).max(1));
     }
 
-    /// Merges another histogram into this one.
-    pub(crate) fn add(&mut self, other: &Self) {
-        // Cannot fail: both histograms have the same bounds.
-        let _ = self.0.add(&other.0);
-    }
-
     /// The minimum; zero if empty.
     pub(crate) fn fastest(&self) -> Duration {
         if self.0.is_empty() { Duration::ZERO } else { Duration::from_micros(self.0.min()) }
@@ -97,9 +91,7 @@ mod tests {
     fn latency_above_the_maximum_is_clamped() {
         let mut latency = Latency::new();
         latency.record(Duration::from_secs(7_200));
-        let mut all = Latency::new();
-        all.add(&latency);
-        assert_eq!(all.percentiles().count, 1);
-        assert!(all.percentiles().max >= 3_500_000.0);
+        assert_eq!(latency.percentiles().count, 1);
+        assert!(latency.percentiles().max >= 3_500_000.0);
     }
 }

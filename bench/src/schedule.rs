@@ -130,19 +130,9 @@ impl Schedule {
         self.len
     }
 
-    /// Whether there are no requests.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.len == 0
-    }
-
     /// The start time.
     pub(crate) fn started_at(&self) -> Instant {
         self.started_at
-    }
-
-    /// The end of the time allotted to all requests.
-    pub(crate) fn end(&self) -> Instant {
-        self.started_at + self.time_for(self.len)
     }
 
     /// The scheduled time of a request.
@@ -154,15 +144,6 @@ impl Schedule {
     /// Time allotted to the first `count` requests: until the next burst is due.
     pub(crate) fn time_for(&self, count: u64) -> Duration {
         self.due(count.next_multiple_of(self.burst)).duration_since(self.started_at)
-    }
-
-    /// The achieved fraction, given the responses' arrival times since the start and the minimum latency.
-    pub(crate) fn achieved(&self, mut arrivals: Vec<Duration>, fastest: Duration) -> AchievedFraction {
-        arrivals.sort_unstable();
-        let count = arrivals.len() as u64;
-        let last =
-            without_stragglers(count).checked_sub(1).map_or(Duration::ZERO, |index| arrivals[index as usize]);
-        self.achieved_by(count, last.saturating_sub(fastest))
     }
 
     /// The achieved fraction if `count` requests succeeded, all but the stragglers within `needed`.
@@ -194,11 +175,26 @@ pub(crate) fn pace(planned: Duration, needed: Duration) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::run::{Outcome, Tally};
 
     fn schedule(burst: u32) -> Schedule {
         let mut plan = Plan::steady(Rate::new(100.0).unwrap(), Duration::from_secs(2));
         plan.burst = NonZeroU32::new(burst).unwrap();
         plan.begin(Instant::now())
+    }
+
+    /// Tallies responses that arrive at these times since the start, each after `latency`.
+    fn achieved(schedule: &Schedule, arrivals: Vec<Duration>, latency: Duration) -> AchievedFraction {
+        let mut tally = Tally::new(schedule.started_at());
+        for arrival in arrivals {
+            tally.record(Outcome::Succeeded {
+                latency,
+                at: schedule.started_at() + arrival,
+                bytes: 0,
+                wire_bytes: 0,
+            });
+        }
+        tally.achieved(schedule)
     }
 
     #[tokio::test]
@@ -218,17 +214,18 @@ mod tests {
         let schedule = schedule(1);
         let latency = Duration::from_millis(900);
         let arrivals: Vec<_> = (0..200).map(|n| schedule.due(n) - schedule.started_at() + latency).collect();
-        assert!(!schedule.achieved(arrivals.clone(), latency).is_void());
+        assert!(!achieved(&schedule, arrivals.clone(), latency).is_void());
         let mut one_late = arrivals;
         one_late[199] += Duration::from_secs(30);
-        assert!(!schedule.achieved(one_late, latency).is_void());
+        assert!(!achieved(&schedule, one_late, latency).is_void());
     }
 
     #[tokio::test]
     async fn last_request_may_take_one_full_interval() {
         let schedule = Plan::steady(Rate::new(0.5).unwrap(), Duration::from_secs(6)).begin(Instant::now());
-        let is_void =
-            |last| schedule.achieved([0, 2, last].map(Duration::from_secs).into(), Duration::ZERO).is_void();
+        let is_void = |last| {
+            achieved(&schedule, [0, 2, last].map(Duration::from_secs).into(), Duration::ZERO).is_void()
+        };
         assert!(!is_void(5) && is_void(7));
     }
 
@@ -236,22 +233,22 @@ mod tests {
     async fn lagging_server_voids_the_schedule() {
         let schedule = schedule(1);
         let arrivals = (0..200).map(|n| (schedule.due(n) - schedule.started_at()).mul_f64(1.1)).collect();
-        assert!(schedule.achieved(arrivals, Duration::ZERO).is_void());
+        assert!(achieved(&schedule, arrivals, Duration::ZERO).is_void());
     }
 
     #[tokio::test]
     async fn rejected_requests_void_the_schedule() {
         let schedule = schedule(1);
         let arrivals = (0..180).map(|n| schedule.due(n) - schedule.started_at()).collect();
-        assert!(schedule.achieved(arrivals, Duration::ZERO).is_void());
-        assert!(schedule.achieved(Vec::new(), Duration::ZERO).is_void());
+        assert!(achieved(&schedule, arrivals, Duration::ZERO).is_void());
+        assert!(achieved(&schedule, Vec::new(), Duration::ZERO).is_void());
     }
 
     #[tokio::test]
     async fn a_failed_request_counts_once() {
         let schedule = schedule(1);
         let arrivals = (0..200).step_by(2).map(|n| schedule.due(n) - schedule.started_at()).collect();
-        assert_eq!(schedule.achieved(arrivals, Duration::ZERO), AchievedFraction(0.5));
+        assert_eq!(achieved(&schedule, arrivals, Duration::ZERO), AchievedFraction(0.5));
     }
 
     #[test]

@@ -83,7 +83,7 @@ impl Process {
         let certificates = Certificates::default();
         let (admin, monitor) = match common.admin {
             Some(address) => {
-                let port = AdminPort::bind_anywhere(address);
+                let port = AdminPort::bind(address);
                 let port = port.map_err(|error| CliError::usage("--admin", error))?;
                 let monitor =
                     Monitor::start(role, &common.mirror, readiness.clone(), certificates.clone(), &lifecycle);

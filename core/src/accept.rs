@@ -187,22 +187,6 @@ impl NegotiationRequest<'_> {
     }
 }
 
-impl NegotiatedFormat {
-    /// Returns the format of watch events, or 406 for YAML. Call it after validating the options and setting
-    /// up the watch, to keep kube-apiserver's order of errors.
-    pub(crate) fn for_watch(self) -> Result<Self, Status> {
-        let encoding = match self.encoding {
-            Encoding::Json | Encoding::PrettyJson => Encoding::Json,
-            Encoding::Protobuf => Encoding::Protobuf,
-            Encoding::Yaml => {
-                let message = format!("only the following media types are accepted: {STREAM_MEDIA}");
-                return Err(Status::not_acceptable(message));
-            }
-        };
-        Ok(Self { encoding, ..self })
-    }
-}
-
 impl Encoding {
     /// The `Content-Type` of a response. Media type parameters of the request are never echoed.
     pub fn content_type(self) -> &'static str {
@@ -210,24 +194,6 @@ impl Encoding {
             Self::Json | Self::PrettyJson => Media::Json.content_type(),
             Self::Yaml => Media::Yaml.content_type(),
             Self::Protobuf => Media::Protobuf.content_type(),
-        }
-    }
-
-    /// The `Content-Type` of a watch response.
-    pub(crate) fn watch_content_type(self) -> &'static str {
-        match self {
-            Self::Json | Self::PrettyJson | Self::Yaml => self.content_type(),
-            Self::Protobuf => "application/vnd.kubernetes.protobuf;stream=watch",
-        }
-    }
-}
-
-impl MetaVersion {
-    /// The `apiVersion` of a converted object.
-    pub(crate) fn api_version(self) -> &'static str {
-        match self {
-            Self::V1 => "meta.k8s.io/v1",
-            Self::V1Beta1 => "meta.k8s.io/v1beta1",
         }
     }
 }

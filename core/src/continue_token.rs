@@ -82,11 +82,6 @@ impl ContinueToken {
         Self { rv: TokenVersion::At(rv), start: format!("{key}\0") }
     }
 
-    /// A token with the same start key that lists the latest state.
-    pub(crate) fn at_latest(&self) -> Self {
-        Self { rv: TokenVersion::Latest, start: self.start.clone() }
-    }
-
     /// Decodes the `continue` parameter. Returns kube-apiserver's 400 if it is invalid.
     pub fn decode(token: &str) -> Result<Self, Status> {
         Self::read(token).map_err(Status::from)

@@ -105,12 +105,6 @@ impl Interest {
             }
         })
     }
-
-    /// An estimate of the interest's memory. Parsed selectors take several times the size of their text.
-    pub(crate) fn estimated_bytes(&self) -> usize {
-        let Self { scope, labels, fields, shard, .. } = self;
-        size_of_val(self) + 8 * format!("{scope:?}{labels}{fields:?}{shard:?}").len()
-    }
 }
 
 impl Scope {

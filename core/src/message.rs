@@ -12,7 +12,7 @@ use crate::object::{Object, ObjectKey};
 use crate::release::ReleaseAnnouncement;
 use crate::resource_version::ResourceVersion;
 use crate::slot::SlotSet;
-use crate::statement::{Event, SourceId, Statement};
+use crate::statement::{Event, Statement};
 
 pub use read::{
     CountRequest, LogRequest, ObjectCount, ShardReadError, SnapshotChunk, SnapshotRequest, SnapshotStart,
@@ -285,14 +285,6 @@ impl FeedMessage {
             }),
             Self::Restored(history) => Self::Restored(*history),
             Self::Written(announcement) => Self::Written(announcement.clone()),
-        }
-    }
-
-    /// The upstream connection that a statement came from. `None` for other messages.
-    pub(crate) fn source(&self) -> Option<SourceId> {
-        match self {
-            Self::Statement(statement) => Some(statement.source()),
-            Self::List(_) | Self::Restored(_) | Self::Written(_) => None,
         }
     }
 }

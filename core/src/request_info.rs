@@ -4,7 +4,6 @@
 //! result. kube-apiserver parses a path differently for authorization and for routing. [`Shape`] admits only
 //! requests on which both agree; all others are delegated upstream.
 
-mod forbidden;
 mod shape;
 #[cfg(test)]
 mod tests;

@@ -199,10 +199,4 @@ impl ScannedObject<'_> {
         self.labels.sort_by(|(a, _), (b, _)| a.value.cmp(&b.value));
         self.labels.dedup_by(|(a, _), (b, _)| a.value == b.value);
     }
-
-    /// The value of a label.
-    pub(crate) fn label(&self, key: &str) -> Option<&str> {
-        let at = self.labels.binary_search_by(|(found, _)| found.value.as_ref().cmp(key)).ok()?;
-        self.labels.get(at).map(|(_, value)| value.value.as_ref())
-    }
 }

@@ -1,7 +1,7 @@
 //! The admin server: `/livez`, `/readyz`, `/metrics` and the process's [`AdminRoute`]s over plain HTTP/1.1.
 //!
 //! Requests are not authenticated, so a route that names users must be [`AdminRoute::loopback_only`]. Kubelet
-//! probes do not come from loopback; use [`AdminPort::bind_anywhere`] to allow them.
+//! probes do not come from loopback, so the port may have any address.
 //!
 //! The server outlives the rest of the process, so that it can report a drain and help to diagnose one that
 //! hangs. Its tasks therefore have their own [`Lifecycle`], and [`Admin::shutdown`] is called after
@@ -17,10 +17,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use tokio::sync::Semaphore;
 
-use crate::{
-    Lifecycle, Listener, Readiness, SocketOptions, StopCause,
-    listener::{ListenError, is_loopback},
-};
+use crate::{Lifecycle, Listener, Readiness, SocketOptions, StopCause, listener::ListenError};
 
 use self::metrics::Metrics;
 pub use self::route::AdminRoute;
@@ -38,9 +35,6 @@ pub struct AdminPort(Listener);
 /// An error binding the admin port.
 #[derive(Debug, thiserror::Error)]
 pub enum AdminError {
-    /// The address is not loopback, and remote access was not enabled.
-    #[error("the admin address {0} is not a loopback address (127.0.0.1, ::1)")]
-    NotLoopback(SocketAddr),
     /// Binding failed.
     #[error("cannot start the admin server")]
     Listen(#[from] ListenError),
@@ -71,18 +65,9 @@ impl AdminState {
 }
 
 impl AdminPort {
-    /// Binds a loopback address. Port 0 picks a free port. Must be called within a tokio runtime.
-    pub(crate) fn bind(address: SocketAddr) -> Result<Self, AdminError> {
-        if is_loopback(address) {
-            Self::bind_anywhere(address)
-        } else {
-            Err(AdminError::NotLoopback(address))
-        }
-    }
-
-    /// Like [`AdminPort::bind`], but for any address. Anyone who can reach it can read the process's
-    /// readiness checks and metrics.
-    pub fn bind_anywhere(address: SocketAddr) -> Result<Self, AdminError> {
+    /// Binds any address. Anyone who can reach it can read the process's readiness checks and metrics. Port 0 picks a
+    /// free port. Must be called within a tokio runtime.
+    pub fn bind(address: SocketAddr) -> Result<Self, AdminError> {
         Ok(Self(Listener::bind_anywhere(address, SocketOptions::default())?))
     }
 

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use tokio::{sync::watch, time::Instant};
+use tokio::time::Instant;
 
 /// A probe of `/readyz?serving` that has not been repeated within this time has ended.
 const PROBE_EXPIRY: Duration = Duration::from_secs(30);
@@ -39,7 +39,6 @@ pub struct Check {
 #[derive(Debug)]
 struct Shared {
     state: Mutex<State>,
-    ready: watch::Sender<bool>,
 }
 
 #[derive(Debug)]
@@ -72,7 +71,7 @@ impl Readiness {
             serving: Vec::new(),
             probed_at: None,
         };
-        Self(Arc::new(Shared { state: Mutex::new(state), ready: watch::Sender::new(false) }))
+        Self(Arc::new(Shared { state: Mutex::new(state) }))
     }
 
     /// Adds a condition, initially false. The name is only for display and need not be unique.
@@ -102,11 +101,6 @@ impl Readiness {
     /// Whether the process is ready.
     pub fn is_ready(&self) -> bool {
         self.0.state().is_ready()
-    }
-
-    /// Watches readiness. Receivers are notified only of changes.
-    pub(crate) fn changed(&self) -> watch::Receiver<bool> {
-        self.0.ready.subscribe()
     }
 
     /// The names of the failing checks. Empty if the process is ready.
@@ -171,14 +165,7 @@ impl Drop for Condition {
 
 impl Shared {
     fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
-        let result = change(&mut self.state());
-        // Concurrent changes can arrive here in either order, so reread the state under the watch channel's
-        // lock.
-        self.ready.send_if_modified(|ready| {
-            let now = self.state().is_ready();
-            std::mem::replace(ready, now) != now
-        });
-        result
+        change(&mut self.state())
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -270,42 +257,5 @@ mod tests {
         readiness.started();
         condition.set(true);
         assert_eq!(readiness.failing_checks(), ["not draining"]);
-    }
-
-    #[tokio::test]
-    async fn only_changes_are_published() {
-        let readiness = Readiness::new();
-        let mut ready = readiness.changed();
-        let condition = readiness.condition("a");
-        readiness.started();
-        assert!(!ready.has_changed().unwrap());
-        condition.set(true);
-        condition.set(true);
-        assert!(*ready.wait_for(|ready| *ready).await.unwrap());
-        condition.set(true);
-        assert!(!ready.has_changed().unwrap());
-        readiness.drain();
-        assert!(!*ready.wait_for(|ready| !ready).await.unwrap());
-    }
-
-    /// The published value must match the final state, whichever thread writes last.
-    #[test]
-    fn concurrent_changes_publish_the_final_state() {
-        let readiness = Readiness::new();
-        readiness.started();
-        let conditions = [(); 4].map(|()| readiness.condition("racing"));
-        for holds in [false, true] {
-            std::thread::scope(|scope| {
-                for condition in &conditions {
-                    scope.spawn(move || {
-                        for iteration in 0..200 {
-                            condition.set(iteration % 2 == 0);
-                        }
-                        condition.set(holds);
-                    });
-                }
-            });
-            assert_eq!(*readiness.changed().borrow(), holds);
-        }
     }
 }

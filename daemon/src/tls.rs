@@ -128,13 +128,6 @@ pub fn provider() -> Arc<CryptoProvider> {
 }
 
 impl ServerTls {
-    /// Loads a certificate chain and key from PEM files.
-    pub(crate) fn from_files(certificate: &Path, key: &Path) -> Result<Self, TlsError> {
-        let read = |path: &Path| crate::text::read_pem(path).map_err(|source| read_error(path, source));
-        let pair = parse_key_pair(certificate, &read(certificate)?, key, &read(key)?)?;
-        Ok(Self { config: server_config(Arc::new(SingleCertAndKey::from(pair)), None)?, ca_pem: None })
-    }
-
     /// Generates a certificate for localhost, signed by a single-use CA whose key is discarded.
     pub fn self_signed() -> Result<Self, TlsError> {
         let SelfSigned { chain, key, ca_pem } = SelfSigned::new(&[])?;

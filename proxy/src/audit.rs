@@ -9,7 +9,6 @@ pub(crate) mod file;
 mod sink;
 pub(crate) mod webhook;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use prometheus_client::registry::Registry;
@@ -33,11 +32,6 @@ impl Audit {
     /// Sends events for the resources of `policy` to all `sinks`. Without a sink, nothing is audited.
     pub fn new(policy: AuditPolicy, sinks: Vec<Sink>) -> Self {
         Self(Arc::new(Shared { policy, sinks }))
-    }
-
-    /// Disables auditing.
-    pub(crate) fn none() -> Self {
-        Self::new(AuditPolicy::Only(BTreeSet::new()), Vec::new())
     }
 
     /// Registers the sinks' metrics.

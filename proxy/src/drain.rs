@@ -103,11 +103,6 @@ impl Drain {
         drop(senders);
     }
 
-    /// Waits until the drain has begun.
-    pub(crate) async fn begun(&self) {
-        self.0.begun.cancelled().await;
-    }
-
     /// Whether the drain has begun.
     pub(crate) fn has_begun(&self) -> bool {
         self.0.begun.is_cancelled()

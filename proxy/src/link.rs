@@ -163,11 +163,6 @@ impl Link {
 }
 
 impl LocalLink {
-    /// The local node, for synchronous calls.
-    pub(crate) fn cell(&self) -> &Arc<ShardCell> {
-        &self.cell
-    }
-
     fn take(&self, wake: &Arc<Notify>) -> Vec<SessionEvent> {
         let mut events = Vec::new();
         let outbox = self.outbox.get_or_init(|| {

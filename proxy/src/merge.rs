@@ -79,11 +79,6 @@ impl Merges {
         }
     }
 
-    /// The number of open interests.
-    pub(crate) fn len(&self) -> usize {
-        self.merges.len()
-    }
-
     /// Whether no interest is open.
     pub fn is_empty(&self) -> bool {
         self.merges.is_empty()

@@ -200,12 +200,6 @@ impl Mirror {
         self.epoch()?.newest()
     }
 
-    /// Like [`Mirror::newest`], but waits up to 1 s if the remaining replicas are behind a revision already
-    /// served.
-    pub(crate) async fn wait_for_newest(&self) -> Option<ResourceVersion> {
-        self.epoch()?.wait_for_newest(ResourceVersion::ZERO).await
-    }
-
     /// The cache of `remainingItemCount` values.
     pub(crate) fn remaining_counts(&self) -> &RemainingCounts {
         &self.remaining_counts
@@ -224,18 +218,6 @@ impl Mirror {
             }
             tokio::time::sleep(self.compaction.sample_interval()).await;
         }
-    }
-
-    /// Records that upstream has reached `revision`.
-    pub(crate) fn record_proved(&self, revision: ResourceVersion) {
-        if let Some(epoch) = self.epoch() {
-            epoch.record_proved(revision);
-        }
-    }
-
-    /// The highest revision that upstream is known to have reached.
-    pub(crate) fn highest_proved(&self) -> ResourceVersion {
-        self.epoch().map(|epoch| epoch.highest_proved()).unwrap_or_default()
     }
 
     /// Reports a mismatch with upstream to the consistency check. The mirror may merely be behind.

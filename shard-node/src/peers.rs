@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout};
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 use tracing::warn;
-use weir_core::{History, MirrorId, ResourceVersion, rendezvous};
+use weir_core::{MirrorId, rendezvous};
 use weir_daemon::{Retried, aligned_interval};
 use weir_peer::members::{Members, NodeAddress};
 use weir_peer::reports::{NodeReports, REPORT_INTERVAL};
@@ -158,11 +158,6 @@ impl PeerNodes {
     /// Whether the last poll of a node failed.
     pub(crate) fn is_down(&self, address: &NodeAddress) -> bool {
         self.liveness.lock().is_down(address)
-    }
-
-    /// The newest history of a mirror on the polled nodes and their highest frontier in it, as last reported.
-    pub(crate) fn newest_position(&self, mirror: &MirrorId) -> Option<(History, ResourceVersion)> {
-        self.liveness.lock().newest_position(mirror)
     }
 
     /// The stores of a mirror on the polled nodes: all nodes during an alarm, and otherwise the successor.

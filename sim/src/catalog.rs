@@ -163,16 +163,6 @@ impl Catalog {
         all.filter(|(id, _)| !self.unserved.contains(id))
     }
 
-    /// Number of resources, including those not being served.
-    pub(crate) fn len(&self) -> usize {
-        self.resources.len()
-    }
-
-    /// Whether the catalog is empty.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.resources.is_empty()
-    }
-
     fn position(&self, predicate: impl Fn(&GroupVersionResource) -> bool) -> Option<ResourceId> {
         self.resources.iter().position(|info| predicate(&info.gvr)).map(ResourceId)
     }

@@ -234,16 +234,6 @@ impl FaultPlan {
         self.due.front().filter(|(at, _)| *at <= events)?;
         self.due.pop_front().map(|(_, fault)| fault)
     }
-
-    /// Number of pending faults.
-    pub(crate) fn len(&self) -> usize {
-        self.due.len()
-    }
-
-    /// Whether no fault is pending.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.due.is_empty()
-    }
 }
 
 fn random_fault(seed: &mut Seed, shape: &PlanShape) -> Option<Fault> {

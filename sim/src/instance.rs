@@ -77,6 +77,7 @@ impl Instance {
     }
 
     /// How it follows the log.
+    #[cfg(test)]
     pub(crate) fn pace(&self) -> InstanceLag {
         self.pace
     }

@@ -234,11 +234,6 @@ impl Sim {
 }
 
 impl InstanceHandle {
-    /// The instance's index.
-    pub(crate) fn id(&self) -> InstanceId {
-        self.id
-    }
-
     /// Makes the instance lag by `revisions`.
     pub fn delay(&self, revisions: u64) {
         self.inject(Fault::Pace(self.id, InstanceLag::Behind(revisions)));

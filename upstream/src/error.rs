@@ -298,18 +298,7 @@ impl ConnectError {
     }
 }
 
-impl SendError {
-    /// The class of this failure.
-    pub(crate) fn kind(&self) -> FailureKind {
-        match self {
-            Self::Credentials(_) => FailureKind::Credentials,
-            Self::Malformed(_) => FailureKind::Malformed,
-            Self::Connect(source) => source.kind(),
-            Self::Broken(source) => broken_kind(source),
-            Self::Timeout => FailureKind::Timeout,
-        }
-    }
-}
+impl SendError {}
 
 impl ForwardError {
     pub(crate) fn no_front_proxy() -> Self {

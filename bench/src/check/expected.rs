@@ -185,6 +185,7 @@ impl ExpectedState {
     }
 
     /// Whether an object is in `scope`. Unknown objects pass.
+    #[cfg(test)]
     pub(crate) fn is_in(&self, scope: &Scope, key: &ObjectKey) -> bool {
         self.objects.get(key).is_none_or(|history| history.attributes.is_in(scope, key))
     }

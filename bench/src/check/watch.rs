@@ -57,18 +57,6 @@ impl WatchCheck {
         matches!(self.phase, WatchPhase::Live)
     }
 
-    /// The watch's scope.
-    pub(crate) fn scope(&self) -> &Scope {
-        &self.scope
-    }
-
-    /// Discards incomplete initial events after the stream broke; the server will resend them.
-    pub(crate) fn restart(&mut self) {
-        if let WatchPhase::Initial(objects) = &mut self.phase {
-            objects.clear();
-        }
-    }
-
     /// Records a list as the initial state. The watch continues from its revision.
     pub(crate) fn record_list(&mut self, list: DecodedList) {
         self.from = list.rv;

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use weir_core::{ObjectKey, ResourceVersion};
@@ -46,10 +46,6 @@ pub(crate) enum EventKind {
     /// ERROR, with its message.
     Error(String),
 }
-
-/// Splits a byte stream into lines.
-#[derive(Debug, Default)]
-pub(crate) struct LineBuffer(BytesMut);
 
 /// Cache of recently parsed lines. It can be small because only a few writes are being delivered at a time.
 #[derive(Debug, Default)]
@@ -137,30 +133,6 @@ impl RawMetadata<'_> {
         let due_nanos = annotated(DUE_ANNOTATION);
         let number = annotated(NUMBER_ANNOTATION);
         Ok(Event { kind, key, rv: revision(&self.resource_version)?, due_nanos, number })
-    }
-}
-
-impl LineBuffer {
-    /// Appends a chunk.
-    pub(crate) fn push(&mut self, chunk: &[u8]) {
-        self.0.extend_from_slice(chunk);
-    }
-
-    /// Number of buffered bytes not yet returned as a line.
-    pub(crate) fn pending(&self) -> usize {
-        self.0.len()
-    }
-}
-
-impl Iterator for LineBuffer {
-    type Item = Bytes;
-
-    /// The next complete line; `None` until more data is pushed.
-    fn next(&mut self) -> Option<Bytes> {
-        let end = memchr::memchr(b'\n', &self.0)?;
-        let line = self.0.split_to(end).freeze();
-        self.0.advance(1);
-        Some(line)
     }
 }
 

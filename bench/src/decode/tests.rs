@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use weir_core::{ObjectKey, ResourceVersion};
 
-use super::events::LineBuffer;
 use super::{DecodeError, DecodedItem, DecodedList, DecodedObject, Event, EventCache, EventKind};
 
 fn item(namespace: &str, name: &str, rv: u64) -> DecodedItem {
@@ -80,13 +79,7 @@ fn events_are_decoded_across_chunk_boundaries() {
         "\n",
     );
     let event_cache = EventCache::default();
-    let mut lines = LineBuffer::default();
-    let mut events = Vec::new();
-    for chunk in text.as_bytes().chunks(7) {
-        lines.push(chunk);
-        events.extend(lines.by_ref().map(|line| event_cache.read(&line).unwrap()));
-    }
-    assert_eq!(lines.pending(), 0);
+    let events: Vec<_> = text.lines().map(|line| event_cache.read(&Bytes::from(line)).unwrap()).collect();
     let kinds: Vec<_> = events.iter().map(|event| event.kind.clone()).collect();
     let error = EventKind::Error("too old".to_owned());
     assert_eq!(kinds, [EventKind::Added, EventKind::Bookmark { ends_initial: true }, error]);

@@ -90,20 +90,6 @@ impl Tally {
         self.seconds.record(offset.as_secs(), latency);
     }
 
-    /// Merges a tally that began no later than this one, shifting its times to this one's timeline.
-    pub(crate) fn add(&mut self, other: &Self) {
-        self.latency.add(&other.latency);
-        self.bytes += other.bytes;
-        self.wire_bytes += other.wire_bytes;
-        let earlier = self.started_at.saturating_duration_since(other.started_at);
-        for step in other.arrivals.iter_recorded() {
-            let arrival = step.value_iterated_to().saturating_sub(earlier.as_micros() as u64);
-            self.arrivals.saturating_record_n(arrival, step.count_at_value());
-        }
-        self.seconds.add(&other.seconds, earlier.as_secs());
-        self.add_failures(other);
-    }
-
     pub(crate) fn add_failures(&mut self, other: &Self) {
         for (message, count) in &other.failures {
             *self.failures.entry(message.clone()).or_default() += count;

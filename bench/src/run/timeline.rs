@@ -25,13 +25,6 @@ impl Timeline {
         }
     }
 
-    /// Merges a timeline that began `earlier` seconds before this one.
-    pub(super) fn add(&mut self, other: &Self, earlier: u64) {
-        for point in other.points() {
-            merge(&mut self.closed, TimelinePoint { second: point.second.saturating_sub(earlier), ..point });
-        }
-    }
-
     pub(super) fn points(&self) -> Vec<TimelinePoint> {
         let mut points = self.closed.clone();
         for (second, latency) in &self.open {

@@ -20,7 +20,10 @@ fn error_encoding(accept: &str) -> Encoding {
 /// Formats a result as the recording does: media type, conversion, `pretty`.
 fn format_result(found: Option<NegotiatedFormat>) -> String {
     let Some(NegotiatedFormat { encoding, transform }) = found else { return "none".to_owned() };
-    let version = |version: MetaVersion| version.api_version().trim_start_matches("meta.k8s.io/");
+    let version = |version| match version {
+        MetaVersion::V1 => "v1",
+        MetaVersion::V1Beta1 => "v1beta1",
+    };
     let transform = match transform {
         Transform::None => String::new(),
         Transform::PartialObjectMetadata(meta) => format!("PartialObjectMetadata.{}", version(meta)),
@@ -97,22 +100,6 @@ fn router_rejects_before_handler() {
     );
     assert_eq!(status.details, None);
     assert!(negotiated("application/*", ReadVerb::List, Family::Custom).is_ok());
-}
-
-#[test]
-fn watches_reject_yaml_and_ignore_pretty() {
-    let yaml = negotiated("application/yaml,application/json", ReadVerb::Watch, Family::BuiltIn).unwrap();
-    let status = yaml.for_watch().unwrap_err();
-    assert_eq!(
-        status.message,
-        "only the following media types are accepted: application/json;stream=watch, \
-         application/vnd.kubernetes.protobuf;stream=watch"
-    );
-    let pretty = negotiated("application/json;pretty=1", ReadVerb::Watch, Family::BuiltIn).unwrap();
-    assert_eq!(pretty.encoding, Encoding::PrettyJson);
-    assert_eq!(pretty.for_watch().unwrap().encoding, Encoding::Json);
-    assert_eq!(Encoding::Json.watch_content_type(), "application/json");
-    assert_eq!(Encoding::Protobuf.watch_content_type(), "application/vnd.kubernetes.protobuf;stream=watch");
 }
 
 #[test]

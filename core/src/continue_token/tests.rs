@@ -11,6 +11,10 @@ fn rv(number: u64) -> ResourceVersion {
 
 /// The data was recorded from kube-apiserver's decoder: one token per line, with its key and resourceVersion
 /// or its error.
+fn at_latest(token: &ContinueToken) -> ContinueToken {
+    ContinueToken { rv: TokenVersion::Latest, start: token.start.clone() }
+}
+
 #[test]
 fn decoding_matches_apiserver() {
     let lines = include_str!("../../tests/data/continue_tokens.jsonl").lines();
@@ -47,7 +51,7 @@ fn encodes_key_with_and_without_slash() {
         "eyJ2IjoibWV0YS5rOHMuaW8vdjEiLCJydiI6MTIzNCwic3RhcnQiOiIvZGVmYXVsdC9uZ2lueC0wXHUwMDAwIn0"
     );
     assert_eq!(
-        token.at_latest().encode(KeySpelling::Bare),
+        at_latest(&token).encode(KeySpelling::Bare),
         "eyJ2IjoibWV0YS5rOHMuaW8vdjEiLCJydiI6LTEsInN0YXJ0IjoiZGVmYXVsdC9uZ2lueC0wXHUwMDAwIn0"
     );
 }
@@ -79,6 +83,6 @@ proptest! {
         let token = ContinueToken::after(&key, rv(number));
         let spelling = if is_bare { KeySpelling::Bare } else { KeySpelling::Slash };
         prop_assert_eq!(ContinueToken::read(&token.encode(spelling)), Ok(token.clone()));
-        prop_assert_eq!(ContinueToken::read(&token.at_latest().encode(spelling)), Ok(token.at_latest()));
+        prop_assert_eq!(ContinueToken::read(&at_latest(&token).encode(spelling)), Ok(at_latest(&token)));
     }
 }

@@ -113,12 +113,7 @@ struct VersionError {
     source: NumberError,
 }
 
-impl ListIntent {
-    /// Whether the list is unpaginated: it has no limit and no continue token.
-    pub(crate) fn is_whole(&self) -> bool {
-        self.limit.is_none() && !matches!(self.at, ListAt::Continue(_))
-    }
-}
+impl ListIntent {}
 
 impl ListOptions {
     /// Whether the request is a watch.

@@ -63,11 +63,6 @@ impl FieldPaths {
         self.count
     }
 
-    /// Whether there are no paths.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.count == 0
-    }
-
     pub(super) fn root(&self) -> &PathNode {
         &self.root
     }

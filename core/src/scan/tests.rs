@@ -19,6 +19,11 @@ fn at<'a>(json: &'a str, text: &Text<'_>) -> &'a str {
     &json[text.span.range()]
 }
 
+fn label<'a>(found: &'a ScannedObject<'_>, key: &str) -> Option<&'a str> {
+    let at = found.labels.binary_search_by(|(found, _)| found.value.as_ref().cmp(key)).ok()?;
+    Some(&found.labels[at].1.value)
+}
+
 #[test]
 fn extracts_all_values_from_a_pod() {
     let fields = paths(&[
@@ -44,9 +49,9 @@ fn extracts_all_values_from_a_pod() {
     assert_eq!(&POD[found.type_meta.range()], r#""kind":"Pod","apiVersion":"v1","#);
     let metadata = &POD[found.metadata.range()];
     assert!(metadata.starts_with(r#"{"name""#) && metadata.ends_with(r#""no\"}}"}}"#), "{metadata}");
-    assert_eq!(found.label("app"), Some("web"));
-    assert_eq!(found.label("tier"), Some(""));
-    assert_eq!(found.label("none"), None);
+    assert_eq!(label(&found, "app"), Some("web"));
+    assert_eq!(label(&found, "tier"), Some(""));
+    assert_eq!(label(&found, "none"), None);
     let values: Vec<_> = found.fields.iter().map(|field| field.as_ref().map(|text| &*text.value)).collect();
     let plot = Some("plot-1");
     let expected = [plot, Some("10.0.0.1"), Some("true"), Some("-3"), None, None, Some("10.0.0.2"), plot];
@@ -63,7 +68,7 @@ fn extracts_values_with_sorted_keys() {
                  \"resourceVersion\":\"7\",\"uid\":\"u\"},\"spec\":{\"color\":\"red\"}}\n";
     let found = scan(gauge.as_bytes(), &paths(&[&["spec", "color"]])).unwrap();
     assert!(found.type_meta.is_empty() && found.namespace.is_empty());
-    assert_eq!((found.label("a"), found.label("b")), (Some("1"), Some("2")));
+    assert_eq!((label(&found, "a"), label(&found, "b")), (Some("1"), Some("2")));
     assert_eq!(found.fields[0].as_ref().unwrap().value, "red");
 }
 
@@ -74,7 +79,7 @@ fn decodes_escapes_in_keys_and_values() {
     assert_eq!(found.name.value, "a\n\"\\/\u{1f600}\u{fffd}x\u{fffd}");
     assert!(!found.name.is_verbatim());
     assert_eq!(at(json, &found.name), r#"\u0061\n\"\\\/\ud83d\ude00\ud800x\udc00"#);
-    assert_eq!(found.label("k"), Some("v"));
+    assert_eq!(label(&found, "k"), Some("v"));
     assert!(found.labels[0].1.is_verbatim());
 }
 
@@ -90,7 +95,7 @@ fn last_duplicate_key_replaces_earlier_value() {
         "metadata":{"name":"b","name":"c","labels":{"k":"2","j":"0","k":"3"}},"spec":{"y":"2"},"kind":null}"#;
     let found = scan(json.as_bytes(), &paths(&[&["spec", "x"], &["spec", "y"]])).unwrap();
     assert_eq!((&*found.name.value, &*found.uid.value, &*found.kind.value), ("c", "", ""));
-    assert_eq!((found.labels.len(), found.label("k")), (2, Some("3")));
+    assert_eq!((found.labels.len(), label(&found, "k")), (2, Some("3")));
     assert_eq!(found.fields[0], None);
     assert_eq!(found.fields[1].as_ref().unwrap().value, "2");
 }

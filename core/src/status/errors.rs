@@ -3,7 +3,6 @@
 use std::borrow::Cow;
 
 use super::{Cause, Details, Status};
-use crate::resource::GroupResource;
 use crate::resource_version::ResourceVersion;
 
 /// kube-apiserver's response body for a request timeout. It is always JSON and has no `kind` or `apiVersion`.
@@ -20,18 +19,6 @@ impl Status {
     /// 401: the credential is not recognized.
     pub fn unauthorized() -> Self {
         Self::new(401, "Unauthorized", "Unauthorized")
-    }
-
-    /// 404: the object does not exist.
-    pub(crate) fn not_found(resource: &GroupResource, name: &str) -> Self {
-        let message = format!("{resource} \"{name}\" not found");
-        Self::new(404, "NotFound", message).with_details(Details::of(resource, name))
-    }
-
-    /// 404: a built-in group has no such resource, version, subresource or scope.
-    pub(crate) fn unknown_resource() -> Self {
-        Self::new(404, "NotFound", "the server could not find the requested resource")
-            .with_details(Details::default())
     }
 
     /// 405: a built-in resource does not support the method.
@@ -82,11 +69,6 @@ impl Status {
         };
         Self::new(504, "Timeout", message).with_details(Details { causes: vec![cause], ..Details::default() })
     }
-
-    /// 429: the mirror is still loading. The message is that of an initializing watch cache.
-    pub(crate) fn not_ready(retry_after_seconds: u32) -> Self {
-        Self::too_many_requests("storage is (re)initializing", retry_after_seconds)
-    }
 }
 
 /// Server-side errors.
@@ -114,17 +96,6 @@ impl Status {
 }
 
 impl Details {
-    /// Details that identify an object, or a resource if `name` is empty. As in kube-apiserver, `kind` is the
-    /// plural resource name.
-    pub(crate) fn of(resource: &GroupResource, name: &str) -> Self {
-        Self {
-            name: name.to_owned().into(),
-            group: resource.group.to_string().into(),
-            kind: resource.resource.to_string().into(),
-            ..Self::default()
-        }
-    }
-
     /// Details with only `retryAfterSeconds`, which is omitted if 0.
     pub(crate) fn retry_after(seconds: u32) -> Self {
         Self { retry_after_seconds: seconds, ..Self::default() }

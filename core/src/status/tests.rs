@@ -3,9 +3,6 @@
 use serde_json::Value;
 
 use super::*;
-use crate::query::Query;
-use crate::request_info::RequestInfo;
-use crate::resource::GroupResource;
 use crate::resource_version::ResourceVersion;
 
 fn rv(number: u64) -> ResourceVersion {
@@ -67,23 +64,9 @@ fn encodings_match_apiserver() {
 
 #[test]
 fn error_bodies_match_apiserver() {
-    let pods = GroupResource::parse("pods");
-    let gauges = GroupResource::parse("gauges.metering.weir.test");
     let expired = "\"reason\":\"Expired\",\"code\":410}\n";
     for (status, body) in [
         (Status::unauthorized(), r#""message":"Unauthorized","reason":"Unauthorized","code":401}"#.to_owned() + "\n"),
-        (
-            Status::not_found(&pods, "x"),
-            r#""message":"pods \"x\" not found","reason":"NotFound","details":{"name":"x","kind":"pods"},"code":404}"#.to_owned() + "\n",
-        ),
-        (
-            Status::not_found(&gauges, "x"),
-            r#""message":"gauges.metering.weir.test \"x\" not found","reason":"NotFound","details":{"name":"x","group":"metering.weir.test","kind":"gauges"},"code":404}"#.to_owned() + "\n",
-        ),
-        (
-            Status::unknown_resource(),
-            r#""message":"the server could not find the requested resource","reason":"NotFound","details":{},"code":404}"#.to_owned() + "\n",
-        ),
         (
             Status::method_not_allowed(),
             r#""message":"the server does not allow this method on the requested resource","reason":"MethodNotAllowed","details":{},"code":405}"#.to_owned() + "\n",
@@ -97,7 +80,7 @@ fn error_bodies_match_apiserver() {
             r#""message":"Timeout: Too large resource version: 99, current: 42","reason":"Timeout","details":{"causes":[{"reason":"ResourceVersionTooLarge","message":"Too large resource version"}]},"code":504}"#.to_owned() + "\n",
         ),
         (
-            Status::not_ready(1),
+            Status::too_many_requests("storage is (re)initializing", 1),
             r#""message":"storage is (re)initializing","reason":"TooManyRequests","details":{"retryAfterSeconds":1},"code":429}"#.to_owned() + "\n",
         ),
         (
@@ -130,39 +113,6 @@ fn expired_token_error_carries_a_new_token() {
 }
 
 #[test]
-fn forbidden_message_describes_the_request() {
-    let forbidden = |target: &str| {
-        let (path, query) = target.split_once('?').unwrap_or((target, ""));
-        let info = RequestInfo::parse("GET", path, &Query::parse(query)).unwrap();
-        Status::forbidden(&info, "bob")
-    };
-    for (target, message) in [
-        (
-            "/api/v1/namespaces/harbor/pods",
-            r#"pods is forbidden: User "bob" cannot list resource "pods" in API group "" in the namespace "harbor""#,
-        ),
-        (
-            "/apis/metering.weir.test/v1/gauges?watch=1",
-            r#"gauges.metering.weir.test is forbidden: User "bob" cannot watch resource "gauges" in API group "metering.weir.test" at the cluster scope"#,
-        ),
-        (
-            "/api/v1/namespaces/harbor/pods/crane-0/log",
-            r#"pods "crane-0" is forbidden: User "bob" cannot get resource "pods/log" in API group "" in the namespace "harbor""#,
-        ),
-        (
-            "/api/v1/namespaces/x",
-            r#"namespaces "x" is forbidden: User "bob" cannot get resource "namespaces" in API group "" in the namespace "x""#,
-        ),
-        ("/nope", r#"forbidden: User "bob" cannot get path "/nope""#),
-    ] {
-        assert_eq!(forbidden(target).message, message);
-    }
-    assert_eq!(forbidden("/nope").details, Some(Details::default()));
-    let details = forbidden("/api/v1/namespaces/harbor/pods/crane-0").details.unwrap();
-    assert_eq!((details.name.as_ref(), details.kind.as_ref()), ("crane-0", "pods"));
-}
-
-#[test]
 fn encodes_watch_error_events() {
     let status = Status::watch_too_old(rv(5), rv(99));
     assert_eq!(
@@ -181,7 +131,7 @@ fn encodes_watch_error_events() {
 
 #[test]
 fn retry_after_is_sent_only_if_positive() {
-    assert_eq!(Status::not_ready(7).retry_after_seconds(), Some(7));
+    assert_eq!(Status::too_many_requests("storage is (re)initializing", 7).retry_after_seconds(), Some(7));
     assert_eq!(Status::service_unavailable("x", 0).retry_after_seconds(), None);
     assert_eq!(Status::bad_request("x").retry_after_seconds(), None);
 }

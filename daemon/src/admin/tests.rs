@@ -11,7 +11,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::{Admin, AdminError, AdminPort, AdminRoute, AdminState, metrics::Metrics, serve};
+use super::{Admin, AdminPort, AdminRoute, AdminState, metrics::Metrics, serve};
 use crate::{Lifecycle, Readiness, StopCause};
 
 /// A generous timeout for operations that should complete immediately.
@@ -63,11 +63,9 @@ async fn get(address: SocketAddr, path: &str) -> (u16, String) {
 }
 
 #[tokio::test]
-async fn binds_only_loopback_by_default() {
+async fn binds_beyond_loopback() {
     let everywhere = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
-    let rejection = AdminPort::bind(everywhere).unwrap_err();
-    assert!(matches!(rejection, AdminError::NotLoopback(_)), "{rejection}");
-    assert_ne!(AdminPort::bind_anywhere(everywhere).unwrap().local_address().port(), 0);
+    assert_ne!(AdminPort::bind(everywhere).unwrap().local_address().port(), 0);
 }
 
 #[tokio::test]
@@ -130,8 +128,12 @@ async fn serves_during_drain_and_stops_last() {
     let (finish, finished) = tokio::sync::oneshot::channel::<()>();
     lifecycle.spawn("drain", async { finished.await.unwrap() });
     lifecycle.stop(StopCause::Requested);
-    let mut ready = readiness.changed();
-    timeout(TIMEOUT, ready.wait_for(|ready| !ready)).await.unwrap().unwrap();
+    let draining = async {
+        while readiness.is_ready() {
+            tokio::task::yield_now().await;
+        }
+    };
+    timeout(TIMEOUT, draining).await.unwrap();
     assert_eq!(get(address, "/readyz").await, (503, "not draining\n".into()));
     assert_eq!(get(address, "/livez").await, (200, "ok".into()));
     finish.send(()).unwrap();

@@ -3,7 +3,7 @@
 use super::testing::windows_forms;
 use super::*;
 use crate::reload::{ReloadMetrics, Reloadable};
-use crate::tls::{ServerTls, certificates};
+use crate::tls::certificates;
 
 fn streamed(bytes: &[u8]) -> Vec<u8> {
     let mut text = Vec::new();
@@ -58,7 +58,6 @@ async fn certificates_and_keys_from_windows_are_loaded_and_reloaded() {
             [pair.cert.der().clone()]
         };
         let first = write_new_pair();
-        ServerTls::from_files(path, path).unwrap();
         let loaded = Reloadable::key_pair("serving", path.to_owned(), path.to_owned()).unwrap();
         assert_eq!(loaded.current().cert, first, "form {form}");
         let second = write_new_pair();

@@ -116,11 +116,6 @@ impl<'a> Certificate<'a> {
         self.not_after
     }
 
-    /// Whether it is an X.509 version 1 certificate, which has no extensions.
-    pub(crate) fn is_version_1(&self) -> bool {
-        self.version == 1
-    }
-
     /// Whether it has subject alternative names. Clients ignore the common name of a serving certificate.
     pub fn has_alternative_names(&self) -> bool {
         self.extension(ALTERNATIVE_NAMES).is_some()
@@ -269,7 +264,7 @@ mod tests {
         let version_1 = Certificate::parse(&version_3).unwrap().to_version_1(&key);
         for (der, is_version_1) in [(&version_3, false), (&version_1, true)] {
             let certificate = Certificate::parse(der).unwrap();
-            assert_eq!(certificate.is_version_1(), is_version_1);
+            assert_eq!(certificate.version == 1, is_version_1);
             assert_eq!(certificate.has_alternative_names(), !is_version_1);
             assert_eq!(seconds(certificate.not_before()), 946_598_400);
             assert_eq!(seconds(certificate.not_after()), 253_402_214_400);

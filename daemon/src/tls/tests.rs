@@ -7,13 +7,16 @@ mod seeds;
 use std::{path::Path, sync::Arc};
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, date_time_ymd};
+use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, HandshakeKind, RootCertStore};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject};
 use tokio_rustls::{TlsAcceptor, TlsConnector, client::TlsStream};
 
 use super::{
-    ServerTls, TlsError, ca_params, certificate, parse_key_pair, policies, provider, server_verifier, subject,
+    ServerTls, TlsError, ca_params, certificate, parse_key_pair, policies, provider, server_config,
+    server_verifier, subject,
 };
+use crate::reload::Reloadable;
 
 fn client(ca_pem: &str, alpn: &[&[u8]]) -> Arc<ClientConfig> {
     let mut roots = RootCertStore::empty();
@@ -90,16 +93,17 @@ async fn loads_files_and_names_the_file_in_errors() {
     std::fs::write(&certificate, made.cert.pem()).unwrap();
     std::fs::write(&key, made.signing_key.serialize_pem()).unwrap();
 
-    let server = ServerTls::from_files(&certificate, &key).unwrap();
-    assert!(server.ca_pem.is_none());
+    let load = |certificate: &Path| Reloadable::key_pair("serving", certificate.to_owned(), key.clone());
+    let resolver = Arc::new(SingleCertAndKey::from(load(&certificate).unwrap().current()));
+    let server = ServerTls { config: server_config(resolver, None).unwrap(), ca_pem: None };
     handshake(&server, &client(&made.cert.pem(), &[]), "localhost").await.unwrap();
 
     let other = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     std::fs::write(&key, other.signing_key.serialize_pem()).unwrap();
-    assert!(matches!(ServerTls::from_files(&certificate, &key), Err(TlsError::Pair(_))), "mismatched key");
+    assert!(matches!(load(&certificate), Err(TlsError::Pair(_))), "mismatched key");
     std::fs::write(&certificate, "").unwrap();
-    assert!(matches!(ServerTls::from_files(&certificate, &key), Err(TlsError::NoCertificate { .. })));
-    let missing = ServerTls::from_files(&directory.join("none"), &key).unwrap_err();
+    assert!(matches!(load(&certificate), Err(TlsError::NoCertificate { .. })));
+    let missing = load(&directory.join("none")).err().unwrap();
     assert!(missing.to_string().ends_with("none\""), "{missing}");
     std::fs::remove_dir_all(&directory).unwrap();
 }

@@ -247,7 +247,7 @@ impl ListRequest<'_> {
         let counts = self.mirror.remaining_counts();
         let cached = match start {
             None => Some(self.count(at, None, None, usize::MAX).await?),
-            Some(start) => self.count_key(at, start).and_then(|key| counts.get_in(at.epoch.history, key)),
+            Some(start) => self.count_key(at, start).and_then(|key| counts.get(at.epoch.history, key)),
         };
         let remaining = match cached.map(|cached| cached.saturating_sub(limit)) {
             Some(remaining) if remaining > 0 => remaining,
@@ -258,7 +258,7 @@ impl ListRequest<'_> {
         };
         let next = SnapshotStart::At(format!("{last}\0").into());
         if let Some(key) = self.count_key(at, &next).filter(|_| remaining > 0) {
-            counts.insert_in(at.epoch.history, key, remaining);
+            counts.insert(at.epoch.history, key, remaining);
         }
         Ok(remaining)
     }

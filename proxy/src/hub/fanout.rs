@@ -30,7 +30,7 @@ use self::local_replica::LocalNodes;
 use super::activity::{Activity, ActivityTracker};
 use super::relists::Relists;
 use super::{End, Hub, HubBounds};
-use crate::merge::{CREDIT, InterestId, LogRequestId, Merges, NodeIndex, Output, ShardIndex};
+use crate::merge::{CREDIT, InterestId, LogRequestId, Merges, NodeIndex, Output};
 use crate::peers::peer::remote::SessionEvent;
 use crate::replica_rule::lag::LagCheck;
 use crate::shards::Shards;
@@ -316,11 +316,6 @@ impl Fanout {
     /// The number of times that a shard failed over to another node.
     pub fn failovers(&self) -> u64 {
         self.state.lock().merges.failovers()
-    }
-
-    /// The shards that are currently unavailable.
-    pub(crate) fn unavailable_shards(&self) -> Vec<ShardIndex> {
-        self.state.lock().merges.unavailable_shards()
     }
 
     /// The number of distinct open interests.

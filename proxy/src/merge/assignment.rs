@@ -90,17 +90,6 @@ impl Merges {
         shards.filter(|shard| self.nodes.serving(*shard).next().is_none()).collect()
     }
 
-    /// Each shard's chosen node, with its frontier and that of the shard's furthest replica.
-    pub(crate) fn followed(&mut self) -> Vec<(NodeIndex, ResourceVersion, ResourceVersion)> {
-        let shards: Vec<_> = self.nodes.shards().map(|(shard, _)| shard).collect();
-        let followed = shards.into_iter().filter_map(|shard| {
-            let node = self.nodes.choose(shard)?;
-            let furthest = self.nodes.serving(shard).map(|(_, state)| state.frontier).max()?;
-            Some((node, self.nodes.frontier_of(Some(node)), furthest))
-        });
-        followed.collect()
-    }
-
     /// The frontiers of the chosen nodes, and of any other that a range follows, by their indexes.
     pub(crate) fn followed_frontiers(&mut self) -> BTreeMap<usize, Frontiers> {
         let shards: Vec<_> = self.nodes.shards().map(|(shard, _)| shard).collect();

@@ -170,7 +170,7 @@ fn closing_notifies_every_node_and_later_messages_are_ignored() {
     let (id, open) = live(&mut merges, 1);
     let outputs = merges.close(id);
     let closes = outputs.iter().filter(|output| matches!(output, Output::Send(_, ToNode::Close(_))));
-    assert_eq!((closes.count(), outputs.len(), merges.len()), (2, 2, 0));
+    assert_eq!((closes.count(), outputs.len(), merges.merges.len()), (2, 2, 0));
     assert!(merges.on_node(NodeIndex(0), statement(1, 3, &[(2, open[0])])).is_empty());
     assert!(merges.on_node(NodeIndex(0), FromNode::Left { id: open[0], at: rv(3) }).is_empty());
     assert!(merges.on_log(request_id(0, id, 0), Err(ShardReadError::Empty)).is_empty());
@@ -194,7 +194,11 @@ fn a_node_that_lacks_its_announced_slots_is_not_a_replica() {
     let mut merges = merges(2, 9);
     let (_, open) = live(&mut merges, 1);
     merges.on_node(NodeIndex(1), FromNode::NotMine(open[1]));
-    assert_eq!((merges.unavailable_shards(), merges.len()), (vec![ShardIndex(1)], 1), "the interest waits");
+    assert_eq!(
+        (merges.unavailable_shards(), merges.merges.len()),
+        (vec![ShardIndex(1)], 1),
+        "the interest waits"
+    );
     merges.check(0);
 }
 
@@ -225,7 +229,7 @@ fn the_frontier_decreases_only_on_a_restore() {
     assert!(
         matches!(outputs.as_slice(), [.., Output::Ended(_, End::Restored), Output::Restored(highest)] if *highest == rv(50))
     );
-    assert_eq!((merges.frontier(), merges.len()), (rv(0), 0));
+    assert_eq!((merges.frontier(), merges.merges.len()), (rv(0), 0));
     // A node that has missed the restore cannot serve. A repeated report of it has no effect.
     merges.on_node(NodeIndex(1), statement(30, 60, &[]));
     merges.on_node(NodeIndex(0), statement(0, 7, &[]));

@@ -104,7 +104,7 @@ impl Feed {
             Probe::Tick => (feed.tick().await?, None),
             Probe::Scope { scope, part, detail, objects } => {
                 let is_whole = scope == part;
-                let content = feed.sized_scope(scope, detail, objects).await?;
+                let content = feed.scope(scope, detail, objects).await?;
                 (content.revision(), Some(if is_whole { content } else { Arc::new(content.within(&part)) }))
             }
         };
@@ -152,17 +152,6 @@ impl Feed {
     /// Upstream's current content of a scope. `None` if the probe fails or the scope is too large to compare.
     pub(crate) async fn scope(&self, scope: Scope, detail: Detail) -> Option<Arc<ScopeContent>> {
         self.probe(Probe::Scope { part: scope.clone(), scope, detail, objects: None }, None).await?.content
-    }
-
-    /// The metadata of `part`, from a probe of `scope` that is shared by the callers for all its parts.
-    pub(crate) async fn part(&self, scope: Scope, part: &Scope) -> Option<Arc<ScopeContent>> {
-        let probe = Probe::Scope { scope, part: part.clone(), detail: Detail::Metadata, objects: None };
-        self.probe(probe, None).await?.content
-    }
-
-    /// The revision of a tick written after this call started. `None` if the feed cannot tick.
-    pub(crate) async fn tick(&self) -> Option<ResourceVersion> {
-        Some(self.probe(Probe::Tick, None).await?.revision)
     }
 
     /// Whether the feed can tick. A remote feed reports this in its other responses, which avoids futile

@@ -33,27 +33,13 @@ impl Default for RemainingCounts {
 }
 
 impl RemainingCounts {
-    /// The cached number of objects from `start` on, in the first history.
-    pub(crate) fn get(&self, start: &PageStart) -> Option<usize> {
-        self.get_in(History::FIRST, start.clone())
-    }
-
-    pub(crate) fn get_in(&self, history: History, start: PageStart) -> Option<usize> {
+    /// The cached number of objects from `start` on.
+    pub(crate) fn get(&self, history: History, start: PageStart) -> Option<usize> {
         self.0.lock().peek(&(history, start)).copied()
     }
 
-    /// Caches the number of objects from `start` on, in the first history.
-    pub(crate) fn insert(&self, start: PageStart, count: usize) {
-        self.insert_in(History::FIRST, start, count);
-    }
-
-    pub(crate) fn insert_in(&self, history: History, start: PageStart, count: usize) {
+    pub(crate) fn insert(&self, history: History, start: PageStart, count: usize) {
         self.0.lock().put((history, start), count);
-    }
-
-    /// Evicts all counts.
-    pub(crate) fn clear(&self) {
-        self.0.lock().clear();
     }
 }
 
@@ -68,17 +54,15 @@ mod tests {
     #[test]
     fn counts_are_keyed_by_revision_namespace_and_key_until_evicted() {
         let remaining = RemainingCounts::default();
-        remaining.insert(start(5, None, "a/b\0"), 7);
-        assert_eq!(remaining.get(&start(5, None, "a/b\0")), Some(7));
-        assert_eq!(remaining.get_in(History::FIRST.next(), start(5, None, "a/b\0")), None);
+        remaining.insert(History::FIRST, start(5, None, "a/b\0"), 7);
+        assert_eq!(remaining.get(History::FIRST, start(5, None, "a/b\0")), Some(7));
+        assert_eq!(remaining.get(History::FIRST.next(), start(5, None, "a/b\0")), None);
         for other in [start(6, None, "a/b\0"), start(5, Some("a"), "a/b\0"), start(5, None, "a/c\0")] {
-            assert_eq!(remaining.get(&other), None, "{other:?}");
+            assert_eq!(remaining.get(History::FIRST, other.clone()), None, "{other:?}");
         }
         for number in 0..MAX_COUNTS.get() {
-            remaining.insert(start(9, None, &number.to_string()), number);
+            remaining.insert(History::FIRST, start(9, None, &number.to_string()), number);
         }
-        assert_eq!(remaining.get(&start(5, None, "a/b\0")), None, "the oldest goes first");
-        remaining.clear();
-        assert_eq!(remaining.get(&start(9, None, "3")), None);
+        assert_eq!(remaining.get(History::FIRST, start(5, None, "a/b\0")), None, "the oldest goes first");
     }
 }

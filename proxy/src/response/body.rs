@@ -44,10 +44,12 @@ pub(crate) enum ProxyBody {
 #[derive(Debug, Default)]
 pub(crate) struct BodyGuards {
     /// Marks the mirror as in use.
+    #[expect(dead_code, reason = "it is only dropped")]
     pub(crate) mirror: Option<UsageGuard>,
     /// The watch grant. Losing it ends the body between two chunks.
     pub(crate) grant: Option<WatchGrant>,
     /// The audit context, which logs the end of the response when dropped.
+    #[expect(dead_code, reason = "it is only dropped")]
     pub(crate) audit: Option<Box<AuditContext>>,
 }
 

@@ -78,11 +78,6 @@ impl Snapshot {
         Ok(snapshot)
     }
 
-    /// The revision.
-    pub(crate) fn at(&self) -> ResourceVersion {
-        self.at
-    }
-
     /// Whether all remaining objects have been read from the shards.
     pub(crate) fn is_buffered(&self) -> bool {
         self.readers.iter().all(ShardReader::has_read_all)

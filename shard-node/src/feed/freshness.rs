@@ -103,12 +103,9 @@ impl ProbeClient {
 
     /// Returns the content of a scope at upstream's newest revision, from a probe sent after this call
     /// started. `None` as for [`ProbeClient::newest`], or if the scope is too large to compare.
-    pub(crate) async fn scope(&self, scope: Scope, detail: Detail) -> Option<Arc<ScopeContent>> {
-        self.sized_scope(scope, detail, None).await
-    }
-
-    /// Like [`ProbeClient::scope`], but cheaper for upstream if the scope has about `expected_objects`.
-    pub(crate) async fn sized_scope(
+    ///
+    /// The probe is cheaper for upstream if the scope has about `expected_objects`.
+    pub(crate) async fn scope(
         &self,
         scope: Scope,
         detail: Detail,

@@ -211,19 +211,14 @@ impl FeedHandle {
         self.prove(|| self.probes.newest_promptly()).await
     }
 
-    /// Lists the current content of a scope upstream; see [`ProbeClient::scope`].
-    pub(crate) async fn scope(&self, scope: Scope, detail: Detail) -> Option<Arc<ScopeContent>> {
-        self.sized_scope(scope, detail, None).await
-    }
-
-    /// Like [`FeedHandle::scope`], but cheaper for upstream if the scope has about `expected_objects`.
-    pub async fn sized_scope(
+    /// Lists the current content of a scope upstream. That is cheaper for upstream if the scope has about `expected_objects`.
+    pub async fn scope(
         &self,
         scope: Scope,
         detail: Detail,
         expected_objects: Option<usize>,
     ) -> Option<Arc<ScopeContent>> {
-        self.prove(|| self.probes.sized_scope(scope.clone(), detail, expected_objects)).await
+        self.prove(|| self.probes.scope(scope.clone(), detail, expected_objects)).await
     }
 
     /// The revision of a tick that was sent after this call started; see [`ProbeClient::tick`].

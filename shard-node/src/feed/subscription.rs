@@ -38,11 +38,6 @@ impl Subscription {
     pub(crate) fn resubscribe(&self, position: ResumePosition) {
         self.feed.subscribe(self.id, position);
     }
-
-    /// The feed.
-    pub(crate) fn feed(&self) -> &Arc<FeedHandle> {
-        &self.feed
-    }
 }
 
 impl Drop for Subscription {

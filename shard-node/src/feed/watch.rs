@@ -101,11 +101,6 @@ impl FeedWatch {
         })
     }
 
-    /// The source of this watch's statements.
-    pub(crate) fn source(&self) -> SourceId {
-        self.source
-    }
-
     /// The next statement; `None` at the end of the watch. Cancel safe.
     pub(crate) async fn next(&mut self) -> Result<Option<Statement<Change>>, WatchError> {
         loop {

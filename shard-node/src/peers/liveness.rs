@@ -174,11 +174,6 @@ impl PeerLiveness {
         !self.is_down(address) && !self.is_hanging(address)
     }
 
-    /// The newest history of a mirror on any polled node, and the highest frontier in it.
-    pub(super) fn newest_position(&self, mirror: &MirrorId) -> Option<(History, ResourceVersion)> {
-        self.stores(mirror).map(|store| store.position).max()
-    }
-
     /// The stores of a mirror on the polled nodes, if they have content.
     pub(super) fn stores(&self, mirror: &MirrorId) -> impl Iterator<Item = PeerStore> {
         self.peers.iter().filter_map(move |(node, peer)| {
@@ -351,7 +346,11 @@ mod tests {
             writer: ContentRelease::Unknown,
         };
         let newest = |liveness: &PeerLiveness| {
-            liveness.newest_position(&mirror).map(|(history, rv)| (history.get(), rv.get()))
+            liveness
+                .stores(&mirror)
+                .map(|store| store.position)
+                .max()
+                .map(|(history, rv)| (history.get(), rv.get()))
         };
         liveness.start_round(&nodes);
         liveness.on_response(&nodes[0], windows(vec![window(0, 70)]));

@@ -159,7 +159,7 @@ async fn prove_at(
         return Some(proof(feed.newest(prove.wants_catch_up).await?, None));
     }
     let detail = if prove.wants_digests { Detail::Bytes } else { Detail::Metadata };
-    let content = feed.sized_scope(prove.scope.clone(), detail, expected_objects).await?;
+    let content = feed.scope(prove.scope.clone(), detail, expected_objects).await?;
     let content = prove.part.as_ref().map(|part| Arc::new(content.within(part))).unwrap_or(content);
     let entries = content.entries().iter().cloned();
     let entries =

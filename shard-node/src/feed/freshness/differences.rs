@@ -31,13 +31,3 @@ impl<'a> Differences<'a> {
         self.count + self.entries.len()
     }
 }
-
-impl ScopeContent {
-    /// Counts the objects that differ or exist on one side only; `None` if the content is incomplete.
-    /// `objects` must be in key order.
-    pub(crate) fn differing<'a>(&self, objects: impl Iterator<Item = &'a Object>) -> Option<usize> {
-        let mut differences = Differences::of(self)?;
-        objects.for_each(|object| differences.add(object));
-        Some(differences.count())
-    }
-}

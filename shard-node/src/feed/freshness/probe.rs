@@ -75,8 +75,7 @@ impl Probe {
     async fn scope(self, requests: Vec<ProbeRequest>) -> Result<ProbeResponse, RequestError> {
         let ProbeTopic::Scope(scope, detail) = &self.topic else { return Ok(self.response(None)) };
         let expected_objects = requests.iter().filter_map(ProbeRequest::expected_objects).max();
-        let content =
-            scope::fetch_sized(&self.connection, &self.spec, scope, *detail, expected_objects).await?;
+        let content = scope::fetch(&self.connection, &self.spec, scope, *detail, expected_objects).await?;
         let response = self.response(Some(content.revision()));
         if !content.is_whole() || content.revision() < self.frontier {
             return Ok(response);

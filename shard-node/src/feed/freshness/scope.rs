@@ -70,18 +70,10 @@ pub struct ScopeEntry {
 type BodyError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Reads a scope. If it exceeds the object limit, the result is incomplete.
-pub(crate) async fn fetch(
-    connection: &Connection,
-    spec: &MirrorSpec,
-    scope: &Scope,
-    detail: Detail,
-) -> Result<ScopeContent, RequestError> {
-    fetch_sized(connection, spec, scope, detail, None).await
-}
-
-/// Like [`fetch`], but first tries a limit just above `expected_objects`, because API Priority and Fairness
+///
+/// First tries a limit just above `expected_objects`, because API Priority and Fairness
 /// charges a list by its limit. The second list starts from the beginning, so it is consistent by itself.
-pub(crate) async fn fetch_sized(
+pub(crate) async fn fetch(
     connection: &Connection,
     spec: &MirrorSpec,
     scope: &Scope,
@@ -225,6 +217,12 @@ mod tests {
         Object::parse(&Bytes::from(raw), &ObjectSchema::new(table).unwrap()).unwrap()
     }
 
+    fn count_differing(content: &ScopeContent, objects: &[Object]) -> Option<usize> {
+        let mut differences = crate::Differences::of(content)?;
+        objects.iter().for_each(|object| differences.add(object));
+        Some(differences.count())
+    }
+
     fn entry(object: &Object, digest: Option<u64>) -> ScopeEntry {
         ScopeEntry { key: object.key().clone(), uid: object.uid().into(), rv: object.rv(), digest }
     }
@@ -234,7 +232,7 @@ mod tests {
         let stored = [object("a", "1", 5), object("b", "2", 6)];
         let entries = stored.iter().map(|object| entry(object, None)).collect();
         let content = ScopeContent::whole(ResourceVersion::new(9), entries);
-        let differing = |objects: &[Object]| content.differing(objects.iter());
+        let differing = |objects: &[Object]| count_differing(&content, objects);
         assert_eq!(differing(&stored), Some(0));
         assert_eq!(differing(&stored[..1]), Some(1), "one is missing");
         assert_eq!(differing(&[]), Some(2), "both are missing");
@@ -248,9 +246,9 @@ mod tests {
         assert_eq!(differing(&[stored[0].clone(), object("b", "3", 6)]), Some(1), "recreated");
         assert_eq!(differing(&[stored[0].clone(), third]), Some(2), "one missing and one extra");
         let named = Scope { namespace: Some("n".into()), name: Some("b".into()) };
-        assert_eq!(content.within(&named).differing(stored[1..].iter()), Some(0), "a narrower scope");
+        assert_eq!(count_differing(&content.within(&named), &stored[1..]), Some(0), "a narrower scope");
         let incomplete = ScopeContent { is_whole: false, ..content.clone() };
-        assert_eq!(incomplete.differing(stored.iter()), None, "incomplete content");
+        assert_eq!(count_differing(&incomplete, &stored), None, "incomplete content");
     }
 
     #[test]
@@ -286,7 +284,11 @@ mod tests {
         let other = fnv1a64(b"other");
         for (digest, differing) in [(None, 0), (Some(fnv1a64(stored.bytes())), 0), (Some(other), 1)] {
             let content = ScopeContent::whole(ResourceVersion::new(9), vec![entry(&stored, digest)]);
-            assert_eq!(content.differing([&stored].into_iter()), Some(differing), "{digest:?}");
+            assert_eq!(
+                count_differing(&content, std::slice::from_ref(&stored)),
+                Some(differing),
+                "{digest:?}"
+            );
         }
     }
 }

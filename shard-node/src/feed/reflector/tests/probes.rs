@@ -27,7 +27,7 @@ async fn a_rejected_probe_affects_only_its_callers() {
         fixture.sim.instance(0).refuse(RequestFilter::verb("list"), 1, code);
         let scope = Scope { namespace: Some("team-0".into()), name: None };
         let (newest, content) =
-            tokio::join!(fixture.feed.newest(false), fixture.feed.scope(scope, Detail::Metadata));
+            tokio::join!(fixture.feed.newest(false), fixture.feed.scope(scope, Detail::Metadata, None));
         assert!(newest.is_some() != content.is_some(), "{code}: exactly one probe is rejected");
         let rejected_at = Instant::now();
         assert!(fixture.feed.newest(false).await.is_some(), "{code}: the next probe succeeds");
@@ -79,7 +79,7 @@ async fn a_scope_that_is_larger_than_expected_is_listed_again_with_the_full_limi
         (None, &["1000"]),
     ] {
         fixture.sim.take_requests();
-        let content = fixture.feed.sized_scope(scope.clone(), Detail::Metadata, expected_objects).await;
+        let content = fixture.feed.scope(scope.clone(), Detail::Metadata, expected_objects).await;
         assert!(content.is_some_and(|content| content.is_whole() && content.entries().len() >= 20));
         let requests = fixture.sim.take_requests();
         let limits = requests.iter().filter_map(|line| Some(line.uri.split_once("/team-0/pods?limit=")?.1));

@@ -92,7 +92,7 @@ async fn after_a_break_events_flow_and_proofs_wait_for_the_comparison() {
     let proofs = async {
         tokio::select! {
             _ = fixture.feed.newest(false) => {}
-            _ = fixture.feed.scope(Scope::default(), Detail::Metadata) => {}
+            _ = fixture.feed.scope(Scope::default(), Detail::Metadata, None) => {}
         }
     };
     timeout(Duration::from_millis(200), proofs).await.expect_err("proofs are withheld");
