@@ -141,7 +141,7 @@ impl Proxy {
             // The server cuts the body into frames.
             parts.headers.remove(ACCEPT_ENCODING);
         }
-        let mut pending = self.observer.start(&parts, read.as_ref().ok().map(|read| &read.info));
+        let mut pending = self.observer.start(&parts, read.as_ref().ok());
         // Named now if possible, because the client may leave before the response.
         pending.set_user(user.as_deref());
         let attribution = Attribution::of(&parts);

@@ -24,13 +24,13 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 use tokio::time::Instant;
 use weir_core::GroupResource;
-use weir_core::request_info::RequestInfo;
 
 pub use self::access_log::AccessLog;
 pub use self::metrics::{PassedTotal, RequestTotal};
 use self::metrics::{RequestKind, RequestMetrics, Series};
 pub use self::record::{RequestRecord, RequestSink, Source, Stage};
 use crate::auth::Identity;
+use crate::request::ReadRequest;
 
 /// Observes the requests of a proxy. Clones share the state.
 #[derive(Clone, Debug, Default)]
@@ -130,13 +130,19 @@ impl Observer {
         }
     }
 
-    /// Starts observing a request. `info` saves parsing it again.
-    pub(crate) fn start(&self, parts: &Parts, info: Option<&RequestInfo>) -> PendingRequest<'_> {
+    /// Starts observing a request. `read` saves parsing it again.
+    pub(crate) fn start(&self, parts: &Parts, read: Option<&ReadRequest>) -> PendingRequest<'_> {
         let started = Instant::now();
-        let parsed = if info.is_none() { record::parse(parts) } else { None };
-        let info = info.or(parsed.as_ref());
+        let parsed;
+        let (query, info) = match read {
+            Some(read) => (&read.query, Some(&read.info)),
+            None => {
+                parsed = record::parse(parts);
+                (&parsed.0, parsed.1.as_ref())
+            }
+        };
         let kind = RequestKind::of(&parts.method, info);
-        let record = (!self.0.sinks.is_empty()).then(|| Box::new(RequestRecord::of(parts, info)));
+        let record = (!self.0.sinks.is_empty()).then(|| Box::new(RequestRecord::of(parts, query, info)));
         PendingRequest { observer: self, started, kind: Some(kind), record }
     }
 

@@ -122,10 +122,9 @@ impl Source {
 
 impl RequestRecord {
     /// The fields that are known before the response.
-    pub(super) fn of(parts: &Parts, info: Option<&RequestInfo>) -> Self {
+    pub(super) fn of(parts: &Parts, query: &Query, info: Option<&RequestInfo>) -> Self {
         let header = |name| parts.headers.get(name).map_or(&[][..], HeaderValue::as_bytes);
         let text = |text: Option<&str>| cut(text.unwrap_or_default().as_bytes());
-        let query = Query::parse(parts.uri.query().unwrap_or_default());
         Self {
             client: identity_of(parts).credential,
             has_credential: bearer_token(header(AUTHORIZATION)).is_some()
@@ -158,9 +157,10 @@ pub(super) fn is_listed_upstream<B>(response: &Response<B>) -> bool {
 }
 
 /// Parses a request that is not a read of objects.
-pub(super) fn parse(parts: &Parts) -> Option<RequestInfo> {
+pub(super) fn parse(parts: &Parts) -> (Query, Option<RequestInfo>) {
     let query = Query::parse(parts.uri.query().unwrap_or_default());
-    RequestInfo::parse(parts.method.as_str(), parts.uri.path(), &query).ok()
+    let info = RequestInfo::parse(parts.method.as_str(), parts.uri.path(), &query).ok();
+    (query, info)
 }
 
 pub(super) fn cut(bytes: &[u8]) -> Box<str> {
