@@ -84,7 +84,7 @@ impl Pass {
     }
 
     /// The `cause` in the access log. `None` if the reason is exact.
-    pub(crate) fn cause(self) -> Option<&'static str> {
+    pub fn cause(self) -> Option<&'static str> {
         self.reason_and_cause().1
     }
 
@@ -216,6 +216,33 @@ impl PassReason {
             Self::NotFound => "passed; not found here",
             Self::NoPermit => "passed; no permit",
             Self::Audit => "passed; audit",
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_keeps_its_documented_cause_under_each_reason() {
+        let manual = include_str!("../../docs/reference/reasons.md");
+        for (refusal, cause) in [
+            (Refusal::Unsupported, "Unsupported"),
+            (Refusal::Absent, "Absent"),
+            (Refusal::Transient, "StartFailed"),
+            (Refusal::Forbidden, "Forbidden"),
+            (Refusal::ByNodes, "RefusedByNodes"),
+            (Refusal::MemoryLimit, "TooLarge"),
+        ] {
+            assert!(manual.contains(&format!("| `not mirrored` | `{cause}` |")), "{cause}");
+            for (pass, reason) in [
+                (Pass::Refused(refusal), "not mirrored"),
+                (Pass::ShardedRefused(refusal), "mirror is loading"),
+                (Pass::TableRefused(refusal), "encoding"),
+            ] {
+                assert_eq!((pass.reason().label(), pass.cause()), (reason, Some(cause)));
+            }
         }
     }
 }

@@ -12,6 +12,9 @@ use crate::world::{BOB, Topology, WEIR, World};
 const MAPS: &str = "/api/v1/namespaces/team-1/configmaps";
 
 async fn assert_cause(world: &World, client: &Client, path: &str, cause: Pass) {
+    let text = format!("`{}`", cause.cause().unwrap());
+    let manual = include_str!("../../../docs/reference/reasons.md");
+    assert!(manual.contains(&text), "the manual lacks {text}");
     let before = world.passed_for(cause);
     let response = client.open(path).await;
     assert_eq!(world.passed_for(cause), before + 1, "{cause:?} for {path}: {:?}", response.headers);
