@@ -17,7 +17,8 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use tokio::time::Instant;
-use weir_core::MirrorId;
+use weir_core::mirror::{Format, Representation};
+use weir_core::{GroupVersionResource, MirrorId};
 
 use super::footprint::Footprint;
 
@@ -94,8 +95,17 @@ fn sort_by_rank(mirrors: &mut [Footprint], limit: usize) {
         let is_small = is_loaded && mirror.total() < limit / SMALL_DIVISOR;
         // Powers of two, so that a few readers more or less seldom change the order.
         let readers = mirror.demand.readers.checked_ilog2();
-        Reverse((mirror.demand.is_essential, is_small, readers, is_loaded, mirror.id.clone()))
+        Reverse((mirror.demand.is_essential, is_small, readers, is_loaded, tie_break(&mirror.id)))
     });
+}
+
+/// All nodes must agree on this order, also during an upgrade, so it does not follow the declarations of the types.
+fn tie_break(id: &MirrorId) -> impl Ord + use<> {
+    let GroupVersionResource { group, version, resource } = id.resource.clone();
+    let representation = id.representation;
+    let is_protobuf = representation.format() == Format::Protobuf;
+    let is_metadata = matches!(representation, Representation::Metadata(_));
+    (group, version, representation.has_columns(), resource, is_protobuf, is_metadata)
 }
 
 #[cfg(test)]
@@ -190,5 +200,19 @@ mod tests {
             tokio::time::advance(SIZE_EXPIRY / 2).await;
         }
         assert_eq!(abandon(&mut ranking, &retry), ["nodes"]);
+    }
+
+    #[test]
+    fn ties_are_broken_in_a_fixed_order() {
+        let id = |name, representation| GroupVersionResource::new("", "v1", name).mirrored_as(representation);
+        let ids = [
+            id("pods", Representation::JSON),
+            id("pods", Representation::Metadata(Format::Json)),
+            id("pods", Representation::PROTOBUF),
+            id("pods", Representation::Metadata(Format::Protobuf)),
+            id("services", Representation::JSON),
+            id("pods", Representation::Table),
+        ];
+        assert!(ids.is_sorted_by_key(tie_break));
     }
 }
