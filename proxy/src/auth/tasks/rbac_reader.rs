@@ -155,7 +155,8 @@ impl RbacReader {
                 backoff.reset();
                 backoff.next_delay();
             }
-            tokio::time::sleep(backoff.next_delay()).await;
+            // Every read costs a review meanwhile.
+            tokio::time::sleep(backoff.next_delay().min(Backoff::cheap().max_delay())).await;
         }
     }
 
