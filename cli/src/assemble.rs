@@ -306,9 +306,9 @@ fn start_authorizer(
     let authorizer = Authorizer::new(upstream.clone(), options);
     process.metrics.with_registry(|registry| authorizer.register(registry));
     let rechecks = Rechecks::new(authorizer.clone(), arguments.recheck_rate).run();
-    let rbac =
-        RbacReader::new(upstream.clone(), authorizer.clone(), &std::env::var("HOSTNAME").unwrap_or_default())
-            .run();
+    // Pods differ by name. Outside a pod, the variable is often unset.
+    let name = format!("{}/{}", std::env::var("HOSTNAME").unwrap_or_default(), std::process::id());
+    let rbac = RbacReader::new(upstream.clone(), authorizer.clone(), &name).run();
     process
         .lifecycle
         .spawn_until_shutdown("reauthorization", Box::pin(async { tokio::join!(rechecks, rbac) }));

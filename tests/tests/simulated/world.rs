@@ -606,6 +606,7 @@ fn spawn_authorization(
     lifecycle: &Lifecycle,
 ) {
     let rechecks = Rechecks::new(authorizer.clone(), NonZeroU32::new(rate).unwrap()).run();
+    // This name hashes to the first instance.
     let rbac = RbacReader::new(upstream.clone(), authorizer.clone(), "weir-5").run();
     let pods = PodReader::new(mirrors.clone(), authorizer).run();
     lifecycle.spawn_until_shutdown("rights", Box::pin(async { tokio::join!(rechecks, rbac, pods) }));
