@@ -27,9 +27,9 @@ pub fn read(path: &Path) -> io::Result<String> {
 }
 
 /// Decodes a PEM file, whose comments may be in any encoding. An invalid byte becomes U+FFFD, which the PEM parser
-/// skips between blocks and rejects inside a block.
+/// skips between blocks and rejects inside a block. A bundle of concatenated files has a mark before each of them.
 pub fn decode_pem(bytes: &[u8]) -> Vec<u8> {
-    UTF_8.decode(bytes).0.into_owned().into_bytes()
+    UTF_8.decode(bytes).0.replace('\u{feff}', "").into_bytes()
 }
 
 /// Reads a PEM file and [decodes](decode_pem) it.

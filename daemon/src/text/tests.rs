@@ -35,6 +35,13 @@ fn invalid_bytes_do_not_become_other_text() {
 }
 
 #[test]
+fn a_bundle_of_concatenated_files_keeps_every_certificate() {
+    for form in windows_forms(&self_signed().cert.pem()) {
+        assert_eq!(certificates(Path::new("ca"), &decode_pem(&form.repeat(2))).unwrap().len(), 2);
+    }
+}
+
+#[test]
 fn pem_may_have_invalid_bytes_only_between_blocks() {
     let certificate = self_signed().cert;
     let pem = certificate.pem().into_bytes();

@@ -162,8 +162,9 @@ impl Drop for Process {
 impl PluginCredential {
     /// Accepts JSON and YAML, as client-go does. The parser's error is dropped because it quotes the input.
     fn parse(output: &[u8]) -> Result<Self, PluginError> {
+        let output = weir_daemon::text::decode(output).map_err(|_| PluginError::Output)?;
         let ExecCredential { mut status } =
-            serde_saphyr::from_slice(output).map_err(|_| PluginError::Output)?;
+            serde_saphyr::from_str(&output).map_err(|_| PluginError::Output)?;
         for field in [&mut status.token, &mut status.client_certificate_data, &mut status.client_key_data] {
             field.take_if(|text| text.is_empty());
         }
@@ -281,5 +282,15 @@ mod tests {
         assert_eq!(after(Some("2030-01-01T00:15:00Z")), Some(840));
         assert_eq!(after(Some("2030-01-01T00:00:40Z")), Some(20));
         assert_eq!(after(Some("2029-01-01T00:00:00Z")), Some(0));
+    }
+
+    #[test]
+    fn output_may_be_text_from_windows() {
+        for output in crate::saved_text::windows_forms(
+            "{\"status\": {\"token\": \"abc\"}}
+",
+        ) {
+            assert!(PluginCredential::parse(&output).is_ok(), "{output:?}");
+        }
     }
 }

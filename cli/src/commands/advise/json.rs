@@ -228,9 +228,10 @@ fn field<'de, T: Default + DeserializeOwned, A: MapAccess<'de>>(map: &mut A) -> 
     Ok(serde_json::from_str(raw.get()).or_else(unquoted).unwrap_or_default())
 }
 
-/// Strips the text before a line's JSON: a time, a node, `[pod/name]` or Loki's `{job="a"}`.
+/// Strips the text before a line's JSON: a time, a node, `[pod/name]`, Loki's `{job="a"}`, or the byte order mark
+/// of a concatenated file.
 pub(super) fn without_prefix(line: &[u8]) -> &[u8] {
-    let text = line.trim_ascii_start();
+    let text = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line).trim_ascii_start();
     let has_time = text.first().is_some_and(u8::is_ascii_digit);
     let opens_object =
         |at: &usize| text[at + 1..].trim_ascii_start().first().map_or(has_time, |&next| next == b'"');

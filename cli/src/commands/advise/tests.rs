@@ -82,6 +82,9 @@ fn every_form_of_a_log_gives_the_same_report() {
         assert_eq!(text::render(&read(&form)), expected, "Windows form {index}");
         assert_eq!(text::render(&read(&gzip(&form))), expected, "compressed Windows form {index}");
     }
+    for form in windows_forms(&format!("{:#}\n", serde_json::from_str::<Value>(&line).unwrap())) {
+        assert_eq!(text::render(&read(&form.repeat(2))), expected, "concatenated files");
+    }
     let members = gzip(&format!("{line}\n")).repeat(2);
     assert_eq!(text::render(&read(&members)), expected);
 }
