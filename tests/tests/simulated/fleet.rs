@@ -54,6 +54,8 @@ pub(crate) struct FleetOptions {
     pub(crate) replica_bytes: Option<usize>,
     /// Enables mutual TLS.
     pub(crate) has_peer_tls: bool,
+    /// Whether local replicas present a shard's certificate, with which nodes deny them a subscription to all slots.
+    pub(crate) denies_replicas: bool,
 }
 
 /// The nodes of a world and the proxy's sessions with them.
@@ -73,6 +75,7 @@ struct FleetConfig {
     idle: Duration,
     upstream: UpstreamOptions,
     has_own_tokens: bool,
+    denies_replicas: bool,
     limits: FollowTimeouts,
     tick: Option<TickNamespace>,
     replica_bytes: Option<usize>,
@@ -145,6 +148,7 @@ impl Fleet {
             idle: settings.idle,
             upstream: upstream.clone(),
             has_own_tokens: settings.fleet.has_own_tokens,
+            denies_replicas: settings.fleet.denies_replicas,
             limits: settings.fleet.limits,
             tick: settings.tick(),
             replica_bytes: settings.fleet.replica_bytes,
@@ -180,7 +184,12 @@ impl Fleet {
     pub(crate) fn local_replicas(&self, lifecycle: &Lifecycle) -> Option<LocalReplicaOptions> {
         let config = &self.config;
         let budget = if self.replicates_all() { usize::MAX } else { config.replica_bytes? };
-        let dialer = Dialer::new(config.certificates.of_proxy(), lifecycle.clone());
+        let tls = if config.denies_replicas {
+            config.certificates.of_shard(0)
+        } else {
+            config.certificates.of_proxy()
+        };
+        let dialer = Dialer::new(tls, lifecycle.clone());
         let mut options =
             LocalReplicaOptions::new(budget, config.members(&config.addresses, lifecycle), dialer);
         options.bounds = config.bounds;

@@ -301,3 +301,26 @@ async fn a_replica_does_not_keep_an_idle_mirror() {
         world.until("the node stops the mirror", || !host.is_started(&pods.mirror_id())).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_cannot_subscribe_shows_and_the_nodes_serve() {
+    let world = World::over_nodes(238, |settings| {
+        with_replicas(settings);
+        settings.fleet.has_peer_tls = true;
+        settings.fleet.denies_replicas = true;
+    })
+    .await;
+    let pods = world.collection("pods");
+    let mark = world.mark();
+    let watchers = watchers(&world, &pods).await;
+    let subject = report(&world, &pods).mirror.id.to_string();
+    world
+        .until("the failure shows", || weir_daemon::Retried::LocalReplica.streaks().contains_key(&subject))
+        .await;
+    world.churn(20);
+    check_list(&world, &pods).await;
+    assert_no_disruption(&world, &pods, &finish(&world, &pods, watchers).await, mark);
+    let report = report(&world, &pods);
+    assert_eq!(report.read_locally, 0);
+    assert!(report.read_from_nodes > 0);
+}
