@@ -15,8 +15,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Sets the header in upstream's response to `/version`.
 ///
-/// Only a client on loopback gets it. Any other could be a weir of an earlier release, which would pass `loopback`
-/// on to its own clients.
+/// Only a client on loopback gets it. For any other, the way to the apiserver leaves the machine in any case.
 pub(super) async fn set_header(upstream: &Upstream, peer: Option<PeerAddress>, headers: &mut HeaderMap) {
     let is_local_client = peer.is_some_and(|PeerAddress(address)| address.to_canonical().is_loopback());
     if !is_local_client {

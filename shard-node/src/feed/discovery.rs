@@ -311,7 +311,7 @@ mod tests {
             name(&format!(r#"{{"gitVersion":"v1.37.2","emulationMajor":"1","emulationMinor":"{minor}"}}"#))
         };
         assert_ne!(emulating(36), emulating(37));
-        // Older shard nodes of the same deployment use this name.
+        // Shard nodes compare this name, so it is part of the protocol.
         assert_eq!(emulating(37), "v1.37.2");
         assert_eq!(name(r#"{"gitVersion":"v1.31.4"}"#), "v1.31.4");
     }
