@@ -149,7 +149,7 @@ pub struct ReadError {
     #[prost(oneof = "read_error::Reason", tags = "1, 2, 3, 4")]
     pub reason: ::core::option::Option<read_error::Reason>,
 }
-/// Nested message and enum types in `Error`.
+/// Nested message and enum types in `ReadError`.
 pub mod read_error {
     /// Required.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
@@ -281,6 +281,339 @@ impl Encoding {
             "ENCODING_PROTOBUF" => Some(Self::Protobuf),
             "ENCODING_JSON_METADATA" => Some(Self::JsonMetadata),
             "ENCODING_PROTOBUF_METADATA" => Some(Self::ProtobufMetadata),
+            _ => None,
+        }
+    }
+}
+/// Follows a `weir-relist` of the kind `expired`, as the metadata `weir-expiry-bin`, since an error has no message to carry it.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Expiry {
+    /// Every apiserver that the feed has asked responds with 410 to a watch from a lower revision.
+    #[prost(uint64, tag = "1")]
+    pub below: u64,
+}
+/// A shard node's request to subscribe to a mirror.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Subscribe {
+    /// Required.
+    #[prost(message, optional, tag = "1")]
+    pub hello: ::core::option::Option<Hello>,
+    /// Required.
+    #[prost(message, optional, tag = "2")]
+    pub mirror: ::core::option::Option<Mirror>,
+    /// Required.
+    #[prost(message, optional, tag = "3")]
+    pub slots: ::core::option::Option<Slots>,
+    /// The subscriber has everything up to here. Not set: it has nothing and needs a list.
+    #[prost(uint64, optional, tag = "4")]
+    pub after: ::core::option::Option<u64>,
+    /// The number of upstream rollbacks that the subscriber knows of.
+    #[prost(uint64, tag = "5")]
+    pub history: u64,
+    /// The release that serialized the subscriber's objects. Not set: unknown. A subscriber always sets it, because
+    /// a feed of 0.6.0 otherwise sends no `written`.
+    #[prost(message, optional, tag = "6")]
+    pub writer: ::core::option::Option<Writer>,
+}
+/// A message in the ordered stream from a feed to a subscriber. `subscribed` is sent first and once.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FeedResponse {
+    /// Required.
+    #[prost(oneof = "feed_response::Message", tags = "1, 2, 3, 4, 5, 6")]
+    pub message: ::core::option::Option<feed_response::Message>,
+}
+/// Nested message and enum types in `FeedResponse`.
+pub mod feed_response {
+    /// Required.
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Message {
+        #[prost(message, tag = "1")]
+        Subscribed(super::Subscribed),
+        #[prost(message, tag = "2")]
+        Statement(super::FeedStatement),
+        #[prost(message, tag = "3")]
+        List(super::ListChunk),
+        /// Upstream was rolled back and this history started. The subscriber drops everything, and a list follows.
+        #[prost(uint64, tag = "4")]
+        Restored(u64),
+        /// Updated facts about the mirror.
+        #[prost(message, tag = "5")]
+        Facts(super::MirrorFacts),
+        /// The release that serializes the following events.
+        #[prost(message, tag = "6")]
+        Written(super::Written),
+    }
+}
+/// Announces an apiserver release. Two releases may serialize the same revision of an object differently.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Written {
+    /// The 64-bit FNV-1a hash of `gitVersion` in upstream's /version, followed for a custom resource by its
+    /// CRD's uid and generation. Required.
+    #[prost(fixed64, tag = "1")]
+    pub release: u64,
+    /// The revision of the sums.
+    #[prost(uint64, tag = "2")]
+    pub at: u64,
+    /// For each of the 256 slots, the sum of its objects' digests in this release's list at `at`. Empty if the
+    /// subscriber holds nothing that another release serialized.
+    #[prost(fixed64, repeated, tag = "3")]
+    pub sums: ::prost::alloc::vec::Vec<u64>,
+}
+/// Confirms a subscription.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Subscribed {
+    /// The negotiated protocol version. Required.
+    #[prost(uint32, tag = "1")]
+    pub protocol: u32,
+    /// The upstream watch that the feed reads; 0 while it has none.
+    #[prost(fixed64, tag = "2")]
+    pub source: u64,
+    /// The feed's position; 0 if it has read nothing. Whether that is ahead of or behind the subscriber, the
+    /// stream continues from the subscriber's position.
+    #[prost(uint64, tag = "3")]
+    pub at: u64,
+    /// Required.
+    #[prost(message, optional, tag = "4")]
+    pub spec: ::core::option::Option<MirrorSpec>,
+    /// Not set before the feed's first list.
+    #[prost(message, optional, tag = "5")]
+    pub facts: ::core::option::Option<MirrorFacts>,
+    /// The number of upstream rollbacks that the feed knows of. The following messages belong to this history.
+    #[prost(uint64, tag = "6")]
+    pub history: u64,
+}
+/// All changes of the slots in (after, to].
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FeedStatement {
+    /// Required.
+    #[prost(message, optional, tag = "1")]
+    pub mirror: ::core::option::Option<Mirror>,
+    /// The upstream watch that the statement comes from.
+    #[prost(fixed64, tag = "2")]
+    pub source: u64,
+    /// Required.
+    #[prost(message, optional, tag = "3")]
+    pub slots: ::core::option::Option<Slots>,
+    /// Exclusive.
+    #[prost(uint64, tag = "4")]
+    pub after: u64,
+    /// Inclusive; at least `after`.
+    #[prost(uint64, tag = "5")]
+    pub to: u64,
+    /// Revisions increase strictly within (after, to].
+    #[prost(message, repeated, tag = "6")]
+    pub events: ::prost::alloc::vec::Vec<Change>,
+}
+/// One change of upstream's log, at the revision of its object.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Change {
+    /// Required.
+    #[prost(enumeration = "ChangeKind", tag = "1")]
+    pub kind: i32,
+    /// The new object, or the last content of a deleted one. Required.
+    #[prost(message, optional, tag = "2")]
+    pub object: ::core::option::Option<Object>,
+}
+/// A chunk of an upstream list. The receiver stages chunks until the last one arrives.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListChunk {
+    /// Identifies the list; chunks of two lists are never mixed.
+    #[prost(uint64, tag = "1")]
+    pub list: u64,
+    /// The upstream connection that it was read on; 0 if there is none.
+    #[prost(fixed64, tag = "2")]
+    pub source: u64,
+    /// The revision of the whole list.
+    #[prost(uint64, tag = "3")]
+    pub at: u64,
+    /// Consecutive from 0.
+    #[prost(uint32, tag = "4")]
+    pub seq: u32,
+    /// Whether the list ends here.
+    #[prost(bool, tag = "5")]
+    pub is_last: bool,
+    /// In key order.
+    #[prost(message, repeated, tag = "6")]
+    pub objects: ::prost::alloc::vec::Vec<Object>,
+}
+/// A request for a freshness proof.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Prove {
+    /// Required.
+    #[prost(message, optional, tag = "1")]
+    pub hello: ::core::option::Option<Hello>,
+    /// Required.
+    #[prost(message, optional, tag = "2")]
+    pub mirror: ::core::option::Option<Mirror>,
+    /// The part of the collection to probe. Required.
+    #[prost(message, optional, tag = "3")]
+    pub scope: ::core::option::Option<Scope>,
+    /// Whether to return the scope's content as well as the revision.
+    #[prost(bool, tag = "4")]
+    pub wants_entries: bool,
+    /// Whether the feed should catch up to the revision promptly.
+    #[prost(bool, tag = "5")]
+    pub wants_catch_up: bool,
+    /// Whether to include a digest of each object's bytes, if the content is requested.
+    #[prost(bool, tag = "6")]
+    pub wants_digests: bool,
+    /// A history to invalidate, because its content was found to differ from upstream. The feed drops it and
+    /// starts the next one, unless it already has.
+    #[prost(uint64, optional, tag = "7")]
+    pub invalid_history: ::core::option::Option<u64>,
+    /// Whether to write a tick and return its revision. The call fails if the feed cannot write ticks.
+    #[prost(bool, tag = "8")]
+    pub wants_tick: bool,
+    /// The part of the scope whose content to return, so that many callers can share one probe and each receive
+    /// only its own objects.
+    #[prost(message, optional, tag = "9")]
+    pub part: ::core::option::Option<Scope>,
+}
+/// The result of one upstream probe that was sent after the request arrived. It advances no frontier.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Proof {
+    /// The feed's upstream connection, which the probe used.
+    #[prost(fixed64, tag = "1")]
+    pub source: u64,
+    /// The revision in upstream's response.
+    #[prost(uint64, tag = "2")]
+    pub revision: u64,
+    /// The feed's position when the probe was sent. A lower `revision` means a stale response or a rollback.
+    #[prost(uint64, tag = "3")]
+    pub asked_at: u64,
+    /// The scope's complete content at `revision`. Set if and only if it was requested.
+    #[prost(message, optional, tag = "4")]
+    pub entries: ::core::option::Option<Entries>,
+    /// Whether the feed can write ticks.
+    #[prost(bool, tag = "5")]
+    pub can_tick: bool,
+}
+/// The content of a scope.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Entries {
+    /// In key order.
+    #[prost(message, repeated, tag = "1")]
+    pub entries: ::prost::alloc::vec::Vec<Entry>,
+}
+/// The identity and version of one object.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Entry {
+    /// `namespace/name`, or `name`. Required.
+    #[prost(string, tag = "1")]
+    pub key: ::prost::alloc::string::String,
+    /// Required.
+    #[prost(string, tag = "2")]
+    pub uid: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub rv: u64,
+    /// The 64-bit FNV-1a hash of the object as an item of upstream's list. Set if and only if it was requested.
+    #[prost(fixed64, optional, tag = "4")]
+    pub digest: ::core::option::Option<u64>,
+}
+/// Whether a change stores or removes an object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ChangeKind {
+    /// Never sent.
+    Unspecified = 0,
+    /// Created or updated.
+    Put = 1,
+    Delete = 2,
+}
+impl ChangeKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "CHANGE_KIND_UNSPECIFIED",
+            Self::Put => "CHANGE_KIND_PUT",
+            Self::Delete => "CHANGE_KIND_DELETE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "CHANGE_KIND_UNSPECIFIED" => Some(Self::Unspecified),
+            "CHANGE_KIND_PUT" => Some(Self::Put),
+            "CHANGE_KIND_DELETE" => Some(Self::Delete),
+            _ => None,
+        }
+    }
+}
+/// Requests the reports of a node.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportRequest {
+    /// Required.
+    #[prost(message, optional, tag = "1")]
+    pub hello: ::core::option::Option<Hello>,
+}
+/// The reports of a node.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FeedReports {
+    #[prost(message, repeated, tag = "1")]
+    pub feeds: ::prost::alloc::vec::Vec<FeedReport>,
+}
+/// The state of one feed.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FeedReport {
+    /// Required.
+    #[prost(message, optional, tag = "1")]
+    pub mirror: ::core::option::Option<Mirror>,
+    /// A value that the receiver does not know counts as connecting.
+    #[prost(enumeration = "FeedPhase", tag = "2")]
+    pub phase: i32,
+    /// The history that `position` belongs to.
+    #[prost(uint64, tag = "3")]
+    pub history: u64,
+    /// How far the feed has read. Not set if it has read nothing.
+    #[prost(uint64, optional, tag = "4")]
+    pub position: ::core::option::Option<u64>,
+    /// Milliseconds since the feed last had a working watch; 0 while it has one. Not set if it never had one.
+    #[prost(uint64, optional, tag = "5")]
+    pub millis_since_working: ::core::option::Option<u64>,
+    /// The last error since then, for the log.
+    #[prost(string, optional, tag = "6")]
+    pub error: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// The current phase of a feed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum FeedPhase {
+    /// It waits for upstream to respond.
+    Connecting = 0,
+    /// It has received a page of a list recently.
+    Listing = 1,
+    /// Its watch is open, but does not count as working yet.
+    Opening = 2,
+    /// Its watch works.
+    Working = 3,
+    /// Its last attempt failed.
+    Failing = 4,
+}
+impl FeedPhase {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Connecting => "FEED_PHASE_CONNECTING",
+            Self::Listing => "FEED_PHASE_LISTING",
+            Self::Opening => "FEED_PHASE_OPENING",
+            Self::Working => "FEED_PHASE_WORKING",
+            Self::Failing => "FEED_PHASE_FAILING",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "FEED_PHASE_CONNECTING" => Some(Self::Connecting),
+            "FEED_PHASE_LISTING" => Some(Self::Listing),
+            "FEED_PHASE_OPENING" => Some(Self::Opening),
+            "FEED_PHASE_WORKING" => Some(Self::Working),
+            "FEED_PHASE_FAILING" => Some(Self::Failing),
             _ => None,
         }
     }
@@ -642,6 +975,8 @@ pub struct List {
     /// The history that `at` belongs to. A node with another history responds with `empty`.
     #[prost(uint64, tag = "8")]
     pub history: u64,
+    /// If not 0, Snapshots.Read responds with one message of up to this many entries. It may send the objects
+    /// instead if they end the snapshot and are within `max_objects`. Shard.List ignores this field.
     #[prost(uint64, tag = "9")]
     pub max_entries: u64,
 }
@@ -659,10 +994,11 @@ pub mod list_response {
     pub enum Message {
         #[prost(message, tag = "1")]
         Chunk(super::SnapshotChunk),
-        #[prost(message, tag = "3")]
-        Entries(super::EntryChunk),
         #[prost(message, tag = "2")]
         Error(super::ReadError),
+        /// The whole response to a request with `max_entries`.
+        #[prost(message, tag = "3")]
+        Entries(super::EntryChunk),
     }
 }
 /// A chunk of a snapshot.
@@ -687,6 +1023,37 @@ pub mod snapshot_chunk {
         #[prost(message, tag = "3")]
         End(super::Nothing),
     }
+}
+/// A chunk of a snapshot, without the objects' content.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct EntryChunk {
+    /// In key order.
+    #[prost(message, repeated, tag = "1")]
+    pub entries: ::prost::alloc::vec::Vec<ObjectEntry>,
+    /// More objects may follow after this key. Required unless `is_last`.
+    #[prost(string, tag = "2")]
+    pub next: ::prost::alloc::string::String,
+    /// The snapshot ends here.
+    #[prost(bool, tag = "3")]
+    pub is_last: bool,
+}
+/// An object without its content.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ObjectEntry {
+    /// Required.
+    #[prost(string, tag = "1")]
+    pub key: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub rv: u64,
+    /// FNV-1a of the uid.
+    #[prost(fixed64, tag = "3")]
+    pub uid_hash: u64,
+    /// The length of the content.
+    #[prost(uint32, tag = "4")]
+    pub length: u32,
+    /// A digest of the content. If two releases compute it differently, a proxy only misses its cache.
+    #[prost(fixed64, tag = "5")]
+    pub digest: u64,
 }
 /// A request for the events of an interest in (after, to].
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -797,8 +1164,7 @@ pub struct Count {
 /// The response to Count.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CountResponse {
-    /// The size of the counted objects as items of a protobuf list, including tags and lengths. Nodes without
-    /// protobuf support omit it.
+    /// The size of the counted objects as items of a protobuf list, including tags and lengths.
     #[prost(uint64, tag = "3")]
     pub list_bytes: u64,
     /// Required.
@@ -940,369 +1306,4 @@ impl EventKind {
             _ => None,
         }
     }
-}
-/// A shard node's request to subscribe to a mirror.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Subscribe {
-    /// Required.
-    #[prost(message, optional, tag = "1")]
-    pub hello: ::core::option::Option<Hello>,
-    /// Required.
-    #[prost(message, optional, tag = "2")]
-    pub mirror: ::core::option::Option<Mirror>,
-    /// Required.
-    #[prost(message, optional, tag = "3")]
-    pub slots: ::core::option::Option<Slots>,
-    /// The subscriber has everything up to here. Not set: it has nothing and needs a list.
-    #[prost(uint64, optional, tag = "4")]
-    pub after: ::core::option::Option<u64>,
-    /// The number of upstream rollbacks that the subscriber knows of.
-    #[prost(uint64, tag = "5")]
-    pub history: u64,
-    /// The release that serialized the subscriber's objects. Not set: it does not track releases, and is never
-    /// sent `written`.
-    #[prost(message, optional, tag = "6")]
-    pub writer: ::core::option::Option<Writer>,
-}
-/// A message in the ordered stream from a feed to a subscriber. `subscribed` is sent first and once.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct FeedResponse {
-    /// Required.
-    #[prost(oneof = "feed_response::Message", tags = "1, 2, 3, 4, 5, 6")]
-    pub message: ::core::option::Option<feed_response::Message>,
-}
-/// Nested message and enum types in `FeedResponse`.
-pub mod feed_response {
-    /// Required.
-    #[derive(Clone, PartialEq, ::prost::Oneof)]
-    pub enum Message {
-        #[prost(message, tag = "1")]
-        Subscribed(super::Subscribed),
-        #[prost(message, tag = "2")]
-        Statement(super::FeedStatement),
-        #[prost(message, tag = "3")]
-        List(super::ListChunk),
-        /// Upstream was rolled back and this history started. The subscriber drops everything, and a list follows.
-        #[prost(uint64, tag = "4")]
-        Restored(u64),
-        /// Updated facts about the mirror.
-        #[prost(message, tag = "5")]
-        Facts(super::MirrorFacts),
-        /// The release that serializes the following events. Sent only to subscribers that track releases.
-        #[prost(message, tag = "6")]
-        Written(super::Written),
-    }
-}
-/// Announces an apiserver release. Two releases may serialize the same revision of an object differently.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Written {
-    /// The 64-bit FNV-1a hash of `gitVersion` in upstream's /version, followed for a custom resource by its
-    /// CRD's uid and generation. Required.
-    #[prost(fixed64, tag = "1")]
-    pub release: u64,
-    /// The revision of the sums.
-    #[prost(uint64, tag = "2")]
-    pub at: u64,
-    /// For each of the 256 slots, the sum of its objects' digests in this release's list at `at`. Empty if the
-    /// subscriber holds nothing that another release serialized.
-    #[prost(fixed64, repeated, tag = "3")]
-    pub sums: ::prost::alloc::vec::Vec<u64>,
-}
-/// Confirms a subscription.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Subscribed {
-    /// The negotiated protocol version. Required.
-    #[prost(uint32, tag = "1")]
-    pub protocol: u32,
-    /// The upstream watch that the feed reads; 0 while it has none.
-    #[prost(fixed64, tag = "2")]
-    pub source: u64,
-    /// The feed's position; 0 if it has read nothing. Whether that is ahead of or behind the subscriber, the
-    /// stream continues from the subscriber's position.
-    #[prost(uint64, tag = "3")]
-    pub at: u64,
-    /// Required.
-    #[prost(message, optional, tag = "4")]
-    pub spec: ::core::option::Option<MirrorSpec>,
-    /// Not set before the feed's first list.
-    #[prost(message, optional, tag = "5")]
-    pub facts: ::core::option::Option<MirrorFacts>,
-    /// The number of upstream rollbacks that the feed knows of. The following messages belong to this history.
-    #[prost(uint64, tag = "6")]
-    pub history: u64,
-}
-/// All changes of the slots in (after, to].
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct FeedStatement {
-    /// Required.
-    #[prost(message, optional, tag = "1")]
-    pub mirror: ::core::option::Option<Mirror>,
-    /// The upstream watch that the statement comes from.
-    #[prost(fixed64, tag = "2")]
-    pub source: u64,
-    /// Required.
-    #[prost(message, optional, tag = "3")]
-    pub slots: ::core::option::Option<Slots>,
-    /// Exclusive.
-    #[prost(uint64, tag = "4")]
-    pub after: u64,
-    /// Inclusive; at least `after`.
-    #[prost(uint64, tag = "5")]
-    pub to: u64,
-    /// Revisions increase strictly within (after, to].
-    #[prost(message, repeated, tag = "6")]
-    pub events: ::prost::alloc::vec::Vec<Change>,
-}
-/// One change of upstream's log, at the revision of its object.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Change {
-    /// Required.
-    #[prost(enumeration = "ChangeKind", tag = "1")]
-    pub kind: i32,
-    /// The new object, or the last content of a deleted one. Required.
-    #[prost(message, optional, tag = "2")]
-    pub object: ::core::option::Option<Object>,
-}
-/// A chunk of an upstream list. The receiver stages chunks until the last one arrives.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ListChunk {
-    /// Identifies the list; chunks of two lists are never mixed.
-    #[prost(uint64, tag = "1")]
-    pub list: u64,
-    /// The upstream connection that it was read on; 0 if there is none.
-    #[prost(fixed64, tag = "2")]
-    pub source: u64,
-    /// The revision of the whole list.
-    #[prost(uint64, tag = "3")]
-    pub at: u64,
-    /// Consecutive from 0.
-    #[prost(uint32, tag = "4")]
-    pub seq: u32,
-    /// Whether the list ends here.
-    #[prost(bool, tag = "5")]
-    pub is_last: bool,
-    /// In key order.
-    #[prost(message, repeated, tag = "6")]
-    pub objects: ::prost::alloc::vec::Vec<Object>,
-}
-/// A request for a freshness proof.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Prove {
-    /// Required.
-    #[prost(message, optional, tag = "1")]
-    pub hello: ::core::option::Option<Hello>,
-    /// Required.
-    #[prost(message, optional, tag = "2")]
-    pub mirror: ::core::option::Option<Mirror>,
-    /// The part of the collection to probe. Required.
-    #[prost(message, optional, tag = "3")]
-    pub scope: ::core::option::Option<Scope>,
-    /// Whether to return the scope's content as well as the revision.
-    #[prost(bool, tag = "4")]
-    pub wants_entries: bool,
-    /// Whether the feed should catch up to the revision promptly.
-    #[prost(bool, tag = "5")]
-    pub wants_catch_up: bool,
-    /// Whether to include a digest of each object's bytes, if the content is requested.
-    #[prost(bool, tag = "6")]
-    pub wants_digests: bool,
-    /// A history to invalidate, because its content was found to differ from upstream. The feed drops it and
-    /// starts the next one, unless it already has.
-    #[prost(uint64, optional, tag = "7")]
-    pub invalid_history: ::core::option::Option<u64>,
-    /// Whether to write a tick and return its revision. A feed without tick support returns upstream's newest
-    /// revision instead, which the mirror takes longer to reach.
-    #[prost(bool, tag = "8")]
-    pub wants_tick: bool,
-    /// The part of the scope whose content to return, so that many callers can share one probe and each receive
-    /// only its own objects. A feed that does not know this field returns everything.
-    #[prost(message, optional, tag = "9")]
-    pub part: ::core::option::Option<Scope>,
-}
-/// The result of one upstream probe that was sent after the request arrived. It advances no frontier.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct Proof {
-    /// The feed's upstream connection, which the probe used.
-    #[prost(fixed64, tag = "1")]
-    pub source: u64,
-    /// The revision in upstream's response.
-    #[prost(uint64, tag = "2")]
-    pub revision: u64,
-    /// The feed's position when the probe was sent. A lower `revision` means a stale response or a rollback.
-    #[prost(uint64, tag = "3")]
-    pub asked_at: u64,
-    /// The scope's complete content at `revision`. Set if and only if it was requested.
-    #[prost(message, optional, tag = "4")]
-    pub entries: ::core::option::Option<Entries>,
-    /// Whether the feed can write ticks.
-    #[prost(bool, tag = "5")]
-    pub can_tick: bool,
-}
-/// The content of a scope.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct Entries {
-    /// In key order.
-    #[prost(message, repeated, tag = "1")]
-    pub entries: ::prost::alloc::vec::Vec<Entry>,
-}
-/// The identity and version of one object.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Entry {
-    /// `namespace/name`, or `name`. Required.
-    #[prost(string, tag = "1")]
-    pub key: ::prost::alloc::string::String,
-    /// Required.
-    #[prost(string, tag = "2")]
-    pub uid: ::prost::alloc::string::String,
-    #[prost(uint64, tag = "3")]
-    pub rv: u64,
-    /// The 64-bit FNV-1a hash of the object as an item of upstream's list. Set if and only if it was requested.
-    #[prost(fixed64, optional, tag = "4")]
-    pub digest: ::core::option::Option<u64>,
-}
-/// Whether a change stores or removes an object.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
-#[repr(i32)]
-pub enum ChangeKind {
-    /// Never sent.
-    Unspecified = 0,
-    /// Created or updated.
-    Put = 1,
-    Delete = 2,
-}
-impl ChangeKind {
-    /// String value of the enum field names used in the ProtoBuf definition.
-    ///
-    /// The values are not transformed in any way and thus are considered stable
-    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-    pub fn as_str_name(&self) -> &'static str {
-        match self {
-            Self::Unspecified => "CHANGE_KIND_UNSPECIFIED",
-            Self::Put => "CHANGE_KIND_PUT",
-            Self::Delete => "CHANGE_KIND_DELETE",
-        }
-    }
-    /// Creates an enum from field names used in the ProtoBuf definition.
-    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-        match value {
-            "CHANGE_KIND_UNSPECIFIED" => Some(Self::Unspecified),
-            "CHANGE_KIND_PUT" => Some(Self::Put),
-            "CHANGE_KIND_DELETE" => Some(Self::Delete),
-            _ => None,
-        }
-    }
-}
-/// Requests the reports of a node.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ReportRequest {
-    /// Required.
-    #[prost(message, optional, tag = "1")]
-    pub hello: ::core::option::Option<Hello>,
-}
-/// The reports of a node.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct FeedReports {
-    #[prost(message, repeated, tag = "1")]
-    pub feeds: ::prost::alloc::vec::Vec<FeedReport>,
-}
-/// The state of one feed.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct FeedReport {
-    /// Required.
-    #[prost(message, optional, tag = "1")]
-    pub mirror: ::core::option::Option<Mirror>,
-    /// A value that the receiver does not know counts as connecting.
-    #[prost(enumeration = "FeedPhase", tag = "2")]
-    pub phase: i32,
-    /// The history that `position` belongs to.
-    #[prost(uint64, tag = "3")]
-    pub history: u64,
-    /// How far the feed has read. Not set if it has read nothing.
-    #[prost(uint64, optional, tag = "4")]
-    pub position: ::core::option::Option<u64>,
-    /// Milliseconds since the feed last had a working watch; 0 while it has one. Not set if it never had one.
-    #[prost(uint64, optional, tag = "5")]
-    pub millis_since_working: ::core::option::Option<u64>,
-    /// The last error since then, for the log.
-    #[prost(string, optional, tag = "6")]
-    pub error: ::core::option::Option<::prost::alloc::string::String>,
-}
-/// The current phase of a feed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
-#[repr(i32)]
-pub enum FeedPhase {
-    /// It waits for upstream to respond.
-    Connecting = 0,
-    /// It has received a page of a list recently.
-    Listing = 1,
-    /// Its watch is open, but does not count as working yet.
-    Opening = 2,
-    /// Its watch works.
-    Working = 3,
-    /// Its last attempt failed.
-    Failing = 4,
-}
-impl FeedPhase {
-    /// String value of the enum field names used in the ProtoBuf definition.
-    ///
-    /// The values are not transformed in any way and thus are considered stable
-    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-    pub fn as_str_name(&self) -> &'static str {
-        match self {
-            Self::Connecting => "FEED_PHASE_CONNECTING",
-            Self::Listing => "FEED_PHASE_LISTING",
-            Self::Opening => "FEED_PHASE_OPENING",
-            Self::Working => "FEED_PHASE_WORKING",
-            Self::Failing => "FEED_PHASE_FAILING",
-        }
-    }
-    /// Creates an enum from field names used in the ProtoBuf definition.
-    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-        match value {
-            "FEED_PHASE_CONNECTING" => Some(Self::Connecting),
-            "FEED_PHASE_LISTING" => Some(Self::Listing),
-            "FEED_PHASE_OPENING" => Some(Self::Opening),
-            "FEED_PHASE_WORKING" => Some(Self::Working),
-            "FEED_PHASE_FAILING" => Some(Self::Failing),
-            _ => None,
-        }
-    }
-}
-/// A chunk of a snapshot.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct EntryChunk {
-    /// In key order.
-    #[prost(message, repeated, tag = "1")]
-    pub entries: ::prost::alloc::vec::Vec<ObjectEntry>,
-    /// More objects may follow after this key. Required unless `is_last`.
-    #[prost(string, tag = "2")]
-    pub next: ::prost::alloc::string::String,
-    /// The snapshot ends here.
-    #[prost(bool, tag = "3")]
-    pub is_last: bool,
-}
-/// An object without its content.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ObjectEntry {
-    /// Required.
-    #[prost(string, tag = "1")]
-    pub key: ::prost::alloc::string::String,
-    #[prost(uint64, tag = "2")]
-    pub rv: u64,
-    /// FNV-1a of the uid.
-    #[prost(fixed64, tag = "3")]
-    pub uid_hash: u64,
-    /// The length of the content.
-    #[prost(uint32, tag = "4")]
-    pub length: u32,
-    /// A digest of the content. If two releases compute it differently, a proxy only misses its cache.
-    #[prost(fixed64, tag = "5")]
-    pub digest: u64,
-}
-/// Follows a `weir-relist` of the kind `expired`, as the metadata `weir-expiry-bin`, since an error has no message to carry it.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Expiry {
-    /// Every apiserver that the feed has asked responds with 410 to a watch from a lower revision.
-    #[prost(uint64, tag = "1")]
-    pub below: u64,
 }
