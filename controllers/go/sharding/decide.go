@@ -53,7 +53,6 @@ type observations struct {
 	uid          types.UID
 	membersSince time.Duration
 	heartbeats   map[string]heartbeat
-	hasRenewal   bool // a heartbeat has changed between the last two reads
 }
 
 type heartbeat struct {
@@ -69,7 +68,6 @@ func (o *observations) observe(l *lease, now time.Duration) {
 	if len(o.heartbeats) != len(l.Members) {
 		o.membersSince = now
 	}
-	o.hasRenewal = false
 	heartbeats := make(map[string]heartbeat, len(l.Members))
 	for name := range l.Members {
 		last, known := o.heartbeats[name]
@@ -78,7 +76,6 @@ func (o *observations) observe(l *lease, now time.Duration) {
 		}
 		if value := l.annotations[heartbeatPrefix+name]; !known || last.value != value {
 			last = heartbeat{value, now}
-			o.hasRenewal = o.hasRenewal || known
 		}
 		heartbeats[name] = last
 	}

@@ -40,7 +40,6 @@ type candidate struct {
 	group    string // in its mark
 	read     int    // the revision
 	failure  atomic.Pointer[error]
-	isSlow   bool // it loses every race for the lock
 	isLeader atomic.Bool
 	stop     context.CancelFunc
 }
@@ -70,7 +69,7 @@ func (c *candidate) Update(_ context.Context, record resourcelock.LeaderElection
 	defer c.lockMu.Unlock()
 	if failure := c.failure.Load(); failure != nil {
 		return *failure
-	} else if c.read != c.revision || c.isSlow {
+	} else if c.read != c.revision {
 		return apierrors.NewConflict(leases, "leader", nil)
 	}
 	c.revision++
@@ -116,15 +115,6 @@ func (r *rollout) sharded(name string, prepare ...func(*candidate)) replica {
 	c.campaign(lock, func(int64) {})
 	return replica{r.start(name, func(m *testMember) { m.election = lock }), c}
 }
-
-// earlier starts a member of a library that neither marks nor heeds the election.
-func (r *rollout) earlier(name string) replica {
-	c := &candidate{rollout: r, name: name}
-	c.campaign(c, func(int64) {})
-	return replica{r.start(name), c}
-}
-
-func slow(c *candidate) { c.isSlow = true }
 
 // terminate stops the member before its elector, as a manager does.
 func (p replica) terminate() {
@@ -237,62 +227,6 @@ func TestFollowerOutlivesAnOutageAndItsLeader(t *testing.T) {
 		follower.elector.failure.Store(nil)
 		r.passApart(30)
 		r.expectOpen([]int{256}, follower.member)
-	})
-}
-
-func TestMemberJoinsBesideALeaderOfAnEarlierLibrary(t *testing.T) {
-	inRollout(t, func(t *testing.T, r *rollout) {
-		earlier := r.earlier("earlier")
-		r.passApart(25)
-		current := r.sharded("current")
-		r.passApart(25)
-		r.expectOpen([]int{128, 128}, earlier.member, current.member)
-		earlier.terminate()
-		r.passApart(3)
-		if fewest := r.passApart(60); fewest != slotCount {
-			t.Errorf("%d slots stayed open while the leader was replaced", fewest)
-		}
-	})
-}
-
-func TestMembersStopWhenAnUnshardedLeaderFollowsOneOfAnEarlierLibrary(t *testing.T) {
-	inRollout(t, func(t *testing.T, r *rollout) {
-		earlier := r.earlier("earlier")
-		r.passApart(25)
-		a := r.sharded("a", slow)
-		b := r.sharded("b", slow)
-		r.passApart(25)
-		r.expectOpen([]int{85, 85, 86}, earlier.member, a.member, b.member)
-		// This member hears of the next leader late, and its renewals until then must not vouch for that leader.
-		b.elector.failure.Store(new(errors.New("cut off")))
-		r.unsharded("back")
-		earlier.terminate()
-		for waited := 0; r.unshardedLeaders.Load() == 0; waited++ {
-			if r.pass(1); waited > 30 {
-				t.Fatal("the unsharded replica does not lead")
-			}
-		}
-		r.sharded("c", slow)
-		r.pass(4)
-		b.elector.failure.Store(nil)
-		r.pass(20)
-		r.passApart(60)
-	})
-}
-
-func TestMixedGroupOutlivesAChangeBetweenLeadersOfAnEarlierLibrary(t *testing.T) {
-	inRollout(t, func(t *testing.T, r *rollout) {
-		first := r.earlier("first")
-		r.passApart(25)
-		second := r.earlier("second")
-		current := r.sharded("current", slow)
-		r.passApart(25)
-		first.terminate()
-		r.passApart(70)
-		r.expectOpen([]int{128, 128}, second.member, current.member)
-		if !second.elector.isLeader.Load() || current.member.exited.Load() {
-			t.Error("the leader has not changed, or the member has exited")
-		}
 	})
 }
 

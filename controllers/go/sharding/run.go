@@ -26,10 +26,8 @@ type loop struct {
 	finished  bool
 	result    error
 
-	election *election.Lock // nil if the program elects no leader
-	// trustedLeader is the identity of a leader that is taken for a member of an earlier library, or empty.
-	trustedLeader string
-	isWaiting     bool // for the election
+	election  *election.Lock // nil if the program elects no leader
+	isWaiting bool           // for the election
 }
 
 // Run takes part in the group until ctx is cancelled. Then it waits for the admitted reconciles, frees its slots, leaves
@@ -154,8 +152,10 @@ func (l *loop) decide(read *lease, isShuttingDown bool) decision {
 		l.table = read.Members
 	}
 	d := decide(s, read, l.now())
-	if l.isWaiting = !l.mayRenew(); l.isWaiting {
-		l.standBy()
+	// No patch may let a reconcile run beside an unsharded leader. Without patches, a member reaches its deadline.
+	if l.isWaiting = l.election != nil && !l.election.ExcludesUnsharded(); l.isWaiting {
+		// Unless the member is ready, a rolling update would never stop that leader.
+		l.isReady = l.isReady || l.election.HasUnshardedLeader()
 		if d.action == actionPatch && !d.removes(s.name) {
 			d = decision{action: actionWait, draining: d.draining}
 		}
@@ -168,7 +168,6 @@ func (l *loop) decide(read *lease, isShuttingDown bool) decision {
 		l.cancelReconciles()
 	case actionRejoin:
 		l.rejoin()
-		l.trustedLeader = ""
 	case actionFinish:
 		l.learn(&lease{table: table{Members: l.table}}, s.renewedAt)
 	}

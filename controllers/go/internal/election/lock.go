@@ -35,13 +35,6 @@ func (t Times) notice() time.Duration { return 5 * t.Retry }
 // hold is the duration that unsharded candidates see. It lets the members renew while a failed leader is replaced.
 func (t Times) hold() time.Duration { return t.Lease + t.notice() + t.Expiry }
 
-// Leader is the holder of the election.
-type Leader struct {
-	Identity string
-	// IsKnownToAll is true once it has led for so long that every candidate has seen it.
-	IsKnownToAll bool
-}
-
 // Lock is the lock of a sharded replica. It sends no requests of its own, but learns from those of the elector.
 type Lock struct {
 	// Interface is the program's own lock. Set it before the election starts.
@@ -56,8 +49,8 @@ type Lock struct {
 	askedAt time.Time
 	raw     []byte
 	// heldUntil is the earliest time at which an unsharded replica can lead.
-	heldUntil      time.Time
-	unmarkedLeader Leader
+	heldUntil          time.Time
+	hasUnshardedLeader bool
 	// firstDenial and lastDenial are the times of 403s.
 	firstDenial, lastDenial time.Time
 }
@@ -93,12 +86,7 @@ func (l *Lock) Get(ctx context.Context) (*resourcelock.LeaderElectionRecord, []b
 		// The record was written after the last request, so no candidate has seen it for longer.
 		l.heldUntil = l.askedAt.Add(time.Duration(stored.LeaseDurationSeconds) * time.Second)
 	}
-	l.unmarkedLeader = Leader{}
-	if !isMarked && record.HolderIdentity != "" {
-		// Both times are from the leader's clock.
-		tenure := record.RenewTime.Sub(record.AcquireTime.Time)
-		l.unmarkedLeader = Leader{Identity: record.HolderIdentity, IsKnownToAll: tenure >= l.times.notice()}
-	}
+	l.hasUnshardedLeader = !isMarked && record.HolderIdentity != ""
 	l.askedAt = sent
 	l.raw = raw
 	return &record, raw, nil
@@ -108,7 +96,7 @@ func (l *Lock) Get(ctx context.Context) (*resourcelock.LeaderElectionRecord, []b
 func (l *Lock) noteFailure(err error, sent time.Time) {
 	if apierrors.IsNotFound(err) {
 		l.heldUntil = time.Time{}
-		l.unmarkedLeader = Leader{}
+		l.hasUnshardedLeader = false
 		l.askedAt = sent
 		l.raw = nil
 	} else if apierrors.IsForbidden(err) {
@@ -151,7 +139,7 @@ func (l *Lock) write(ctx context.Context, send func(context.Context, resourceloc
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.heldUntil = sent.Add(hold)
-	l.unmarkedLeader = Leader{}
+	l.hasUnshardedLeader = false
 	l.askedAt = sent
 	l.raw = nil
 	return nil
@@ -176,11 +164,11 @@ func (l *Lock) ExcludesUnsharded() bool {
 	return time.Until(l.heldUntil) >= l.times.Expiry
 }
 
-// UnmarkedLeader returns the zero value unless the last read found a leader that does not use this package.
-func (l *Lock) UnmarkedLeader() Leader {
+// HasUnshardedLeader reports whether the last read found a leader without a mark.
+func (l *Lock) HasUnshardedLeader() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.unmarkedLeader
+	return l.hasUnshardedLeader
 }
 
 type key struct{}
