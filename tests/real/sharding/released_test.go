@@ -1,22 +1,26 @@
-// A group of members that are built on the released library and on today's.
+// Today's members beside those of the released library, and on a Lease that the first release has left.
 
 package sharding
 
 import (
+	"os"
 	"path/filepath"
 	"testing"
 	"time"
 
+	coordinationv1 "k8s.io/api/coordination/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"sigs.k8s.io/yaml"
+
+	"weir.dev/tests/real/cluster"
 	"weir.dev/tests/real/modes"
 )
-
-const releasedCommit = "c7176aa0"
 
 // releasedGoMember builds the recording member from the released commit, which the clone must have.
 func releasedGoMember(t *testing.T) program {
 	dir := t.TempDir()
 	archive := filepath.Join(dir, "released.tar")
-	must(t, runIn(inCheckout(""), "git", "archive", "--output", archive, releasedCommit, "controllers/go"))
+	must(t, runIn(inCheckout(""), "git", "archive", "--output", archive, cluster.ReleasedCommit, "controllers/go"))
 	must(t, runIn(dir, "tar", "-xf", archive))
 	p, err := goBuild(filepath.Join(dir, "controllers/go"), "released-member", "./internal/member")
 	must(t, err)
@@ -40,4 +44,16 @@ func TestReleasedMembersShareAGroupWithNewOnes(t *testing.T) {
 		g.grow(3)
 		g.leave(append(g.liveIn("go"), g.liveIn("rust")...)...)
 	})
+}
+
+func TestMembersTakeOverAStoredLease(t *testing.T) {
+	t.Parallel()
+	text, err := os.ReadFile(inCheckout("tests/real/sharding/testdata/lease-0.1.0.yaml"))
+	must(t, err)
+	var stored coordinationv1.Lease
+	must(t, yaml.UnmarshalStrict(text, &stored))
+	g := newGroup(t, throughWeir, createObjects(t, 20, nil), goMember(t), rustMember(t))
+	_, err = admin.CoordinationV1().Leases(g.namespace).Create(t.Context(), &stored, metav1.CreateOptions{})
+	must(t, err)
+	g.grow(2)
 }
