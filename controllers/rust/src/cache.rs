@@ -6,6 +6,7 @@ use std::pin::{Pin, pin};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 
+use backon::{BackoffBuilder, ExponentialBuilder};
 use futures_util::{Stream, StreamExt, stream};
 use kube::{Api, Resource};
 use kube_runtime::reflector::store::Writer;
@@ -160,7 +161,13 @@ where
             watcher::watcher(Api::<K>::all(Arc::clone(&selecting).client()), self.config.clone()).boxed()
         };
         let poll = self.ownership.times.poll;
-        let mut backoff = poll / 4;
+        // The jitter adds up to the whole delay.
+        let backoff = ExponentialBuilder::new()
+            .with_min_delay(poll / 4)
+            .with_max_delay(poll * 4)
+            .with_jitter()
+            .without_max_times();
+        let mut delays = backoff.build();
         let mut retry = pin!(tokio::time::sleep_until(Instant::now()));
         let mut is_paused = false;
         let mut must_list = false;
@@ -181,7 +188,7 @@ where
                 }
                 Some(Ok(event)) => {
                     if !matches!(event, Event::Init | Event::InitApply(_)) {
-                        backoff = poll / 4;
+                        delays = backoff.build();
                     }
                     if matches!(event, Event::Apply(_) | Event::Delete(_)) {
                         self.failing_since = None;
@@ -191,8 +198,7 @@ where
                 Some(Err(error)) => {
                     must_list = self.handle_error(&error, &selecting);
                     is_paused = true;
-                    retry.as_mut().reset(Instant::now() + backoff.mul_f64(1.0 + rand::random::<f64>()));
-                    backoff = (backoff * 2).min(poll * 4);
+                    retry.as_mut().reset(Instant::now() + delays.next().unwrap_or(poll));
                 }
             }
         }
