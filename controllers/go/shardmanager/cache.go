@@ -25,6 +25,9 @@ import (
 	"weir.dev/controllers/sharding"
 )
 
+const declareOnlyChildren = "if the controllers need only the children of the reconciled object, " +
+	"declare the kind with shardmanager.OnlyChildren"
+
 type shardedCache struct {
 	// Cache has this member's part of the declared kinds, and all objects of the others.
 	cache.Cache
@@ -38,6 +41,7 @@ type shardedCache struct {
 func (g *Group) newCache(create cache.NewCacheFunc, config *rest.Config, options cache.Options) (cache.Cache, error) {
 	sharded := options
 	sharded.NewInformer = g.newInformer(options.NewInformer)
+	sharded.HTTPClient = recordingScopes(options.HTTPClient)
 	part, err := create(config, sharded)
 	if err != nil {
 		return nil, err
@@ -64,6 +68,12 @@ func (c *shardedCache) formOf(o runtime.Object) (*kind, form) {
 	if _, isObject := o.(client.Object); !isObject {
 		gvk.Kind = strings.TrimSuffix(gvk.Kind, "List")
 	}
+	c.group.mu.RLock()
+	defer c.group.mu.RUnlock()
+	return c.group.kinds[gvk.GroupKind()], newForm(gvk, o)
+}
+
+func newForm(gvk schema.GroupVersionKind, o runtime.Object) form {
 	f := form{gvk: gvk}
 	switch o.(type) {
 	case runtime.Unstructured:
@@ -71,9 +81,7 @@ func (c *shardedCache) formOf(o runtime.Object) (*kind, form) {
 	case *metav1.PartialObjectMetadata, *metav1.PartialObjectMetadataList:
 		f.isMetadata = true
 	}
-	c.group.mu.RLock()
-	defer c.group.mu.RUnlock()
-	return c.group.kinds[gvk.GroupKind()], f
+	return f
 }
 
 // blank returns an empty object of the form.
@@ -120,7 +128,10 @@ func (c *shardedCache) Get(ctx context.Context, key client.ObjectKey, out client
 		return err
 	}
 	if err = c.Cache.Get(ctx, key, found, options...); apierrors.IsNotFound(err) {
-		err = c.getFromServer(ctx, key, found, f, options)
+		if admitted == nil && c.group.isHandling(ctx) {
+			return c.getFromWhole(ctx, f, key, out, options)
+		}
+		found, err = c.lookUp(ctx, k, f, key, options...)
 	}
 	if err != nil {
 		return err
@@ -140,17 +151,14 @@ func isSuccessor(a, b metav1.Object) bool {
 	return a.GetName() == b.GetName() && a.GetNamespace() == b.GetNamespace() && a.GetUID() != b.GetUID()
 }
 
-// getFromServer tells an object that is missing from one that another member caches.
-func (c *shardedCache) getFromServer(ctx context.Context, key client.ObjectKey, out client.Object, f form, options []client.GetOption) error {
-	server, err := c.server()
+// getFromWhole serves an event handler. Each member handles every event of a kind that is not sharded, one at a time, so a
+// request for each would hold all events up, and with them the start.
+func (c *shardedCache) getFromWhole(ctx context.Context, f form, key client.ObjectKey, out client.Object, options []client.GetOption) error {
+	whole, err := c.useWhole(ctx, f, "a map function gets an object that is not in this replica's part")
 	if err != nil {
 		return err
 	}
-	if err = server.Get(ctx, key, out, options...); apierrors.IsForbidden(err) {
-		return fmt.Errorf("sharding: cannot tell whether another replica has the %s %s (%w); grant get on that kind", f.gvk.Kind, key, err)
-	}
-	out.GetObjectKind().SetGroupVersionKind(f.gvk) // as a cache does
-	return err
+	return whole.Get(ctx, key, out, options...)
 }
 
 func (c *shardedCache) List(ctx context.Context, out client.ObjectList, options ...client.ListOption) error {
@@ -162,7 +170,11 @@ func (c *shardedCache) List(ctx context.Context, out client.ObjectList, options 
 	if k == nil || c.isPartEnough(ctx, k) {
 		return c.Cache.List(ctx, out, options...)
 	}
-	whole, err := c.useWhole(ctx, f, "a list that needs the objects of other replicas")
+	reason := "a list that needs the objects of other replicas"
+	if admitted != nil && k.key == sharding.Owned {
+		reason = "a reconcile lists it; " + declareOnlyChildren
+	}
+	whole, err := c.useWhole(ctx, f, reason)
 	if err != nil {
 		return err
 	}
@@ -205,13 +217,13 @@ func (c *shardedCache) listWithChildren(ctx context.Context, whole cache.Cache, 
 	return meta.SetList(out, items)
 }
 
-// isPartEnough is true for a reconcile that lists children, and for an event handler of a sharded controller that looks for
-// objects to enqueue. The other members do the same for their parts. A referenced kind has more than children.
+// isPartEnough is true for a reconcile that lists only children, and for an event handler of a sharded controller that looks
+// for objects to enqueue. The other members do the same for their parts. A referenced kind has more than children.
 func (c *shardedCache) isPartEnough(ctx context.Context, k *kind) bool {
 	if k.key == sharding.Owned && k.isReferenced.Load() {
 		return false
 	} else if admissionOf(ctx) != nil {
-		return k.key == sharding.Owned
+		return k.hasOnlyChildren
 	}
 	for _, s := range c.group.allSources() {
 		if (k == s.kind || k.key == sharding.Owned) && s.isHandling(ctx) {

@@ -167,7 +167,7 @@ func (g *Group) primaryKind(object client.Object) (*kind, error) {
 	return nil, g.mistake
 }
 
-func (g *Group) informers(k *kind) []toolscache.SharedIndexInformer {
+func (g *Group) informers(k *kind) []*partInformer {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
 	return g.running(k)

@@ -13,7 +13,6 @@ import (
 	"maps"
 	"slices"
 
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
@@ -62,16 +61,15 @@ func (k *kind) tombstone(key client.ObjectKey) *metav1.PartialObjectMetadata {
 	return nil
 }
 
-// liveUID asks the server, and returns no uid after a 404. The object may have left a selector, or its name may have been
-// created again in another slot.
+// liveUID returns no uid if an unsharded cache would lack the name. It may have been created again in another slot.
 func (c *shardedCache) liveUID(ctx context.Context, k *kind, key client.ObjectKey) (types.UID, error) {
-	found := &metav1.PartialObjectMetadata{}
-	found.SetGroupVersionKind(k.gvk)
-	err := c.getFromServer(ctx, key, found, form{gvk: k.gvk, isMetadata: true}, nil)
-	if err == nil || apierrors.IsNotFound(err) {
-		return found.UID, nil
+	found, err := c.lookUpMetadata(ctx, k, key)
+	if err != nil {
+		return "", fmt.Errorf("sharding: cannot tell whether the %s %s was deleted: %w", k.gvk.Kind, key, err)
+	} else if found == nil {
+		return "", nil
 	}
-	return "", fmt.Errorf("sharding: cannot tell whether the %s %s was deleted: %w", k.gvk.Kind, key, err)
+	return found.GetUID(), nil
 }
 
 // bury leaves a tombstone if the slot is open. Objects that move away leave the cache only after their slot has closed.

@@ -205,19 +205,14 @@ func TestTombstoneOutlastsTheLongestRequeue(t *testing.T) {
 
 func TestTombstoneOutlastsFailingGets(t *testing.T) {
 	d := newDeletion(t)
-	forbid := func(action string) {
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		d.forbidden = action
-	}
-	forbid("get pods")
+	d.forbid("get pods")
 	for range 2 {
 		if d.reconcile(reconcile.Result{}) {
 			t.Fatal("the reconciler was called without a 404")
 		}
 		d.clock.Step(1000 * time.Second)
 	}
-	if forbid(""); !d.reconcile(reconcile.Result{}) {
+	if d.forbid(""); !d.reconcile(reconcile.Result{}) {
 		t.Error("the tombstone has expired between retries")
 	}
 }

@@ -73,16 +73,19 @@ type Group struct {
 }
 
 type declaration struct {
-	object client.Object
-	key    sharding.Key
+	object          client.Object
+	key             sharding.Key
+	hasOnlyChildren bool
 }
 
 // kind is a declared kind. It has an informer for each namespace and form (typed, unstructured, metadata) in use.
 type kind struct {
 	key       sharding.Key
 	gvk       schema.GroupVersionKind
-	informers []toolscache.SharedIndexInformer
+	informers []*partInformer
 	gates     int
+	// hasOnlyChildren is set by [OnlyChildren].
+	hasOnlyChildren bool
 	// isReferenced is set when a sharded controller watches the kind other than by For or Owns.
 	isReferenced atomic.Bool
 	tombstones   *tombstones
@@ -93,13 +96,26 @@ type Option func(*Group)
 
 // Primary declares a kind that a sharded controller reconciles. The cache holds the objects of this member's slots.
 func Primary(object client.Object) Option {
-	return func(g *Group) { g.declared = append(g.declared, declaration{object, sharding.Primary}) }
+	return func(g *Group) { g.declared = append(g.declared, declaration{object: object, key: sharding.Primary}) }
 }
 
 // Owned declares a kind whose objects are cached with their controlling owner. Leave a kind undeclared, and so cached
 // whole, if the controller needs its orphans or reaches it as a grandchild.
+//
+// Once a reconcile lists the kind, the replica also caches it whole. [OnlyChildren] avoids that.
 func Owned(object client.Object) Option {
-	return func(g *Group) { g.declared = append(g.declared, declaration{object, sharding.Owned}) }
+	return func(g *Group) { g.declared = append(g.declared, declaration{object: object, key: sharding.Owned}) }
+}
+
+// OnlyChildren is [Owned] for a kind of which a reconcile needs only the objects that the reconciled object controls. Its
+// List then returns this member's part, which has all of those and lacks most others.
+//
+// A controller that is built without [Group.Complete] needs it too, or its Owns caches the kind whole: the library cannot
+// see whether that watch matches every owner.
+func OnlyChildren(object client.Object) Option {
+	return func(g *Group) {
+		g.declared = append(g.declared, declaration{object: object, key: sharding.Owned, hasOnlyChildren: true})
+	}
 }
 
 // Namespace sets [sharding.Options.Namespace].
@@ -204,10 +220,14 @@ func (g *Group) resolveKinds(scheme *runtime.Scheme) error {
 		if err != nil {
 			return fmt.Errorf("sharding: unknown kind (%w); add it to the manager's Scheme", err)
 		}
-		if known := kinds[gvk.GroupKind()]; known != nil && known.key != d.key {
-			return declaredBothWays(gvk.GroupKind().String())
+		k := &kind{key: d.key, gvk: gvk, hasOnlyChildren: d.hasOnlyChildren, tombstones: newTombstones(clock.RealClock{})}
+		if known := kinds[gvk.GroupKind()]; known != nil {
+			if known.key != d.key {
+				return declaredBothWays(gvk.GroupKind().String())
+			}
+			k.hasOnlyChildren = k.hasOnlyChildren || known.hasOnlyChildren
 		}
-		kinds[gvk.GroupKind()] = &kind{key: d.key, gvk: gvk, tombstones: newTombstones(clock.RealClock{})}
+		kinds[gvk.GroupKind()] = k
 	}
 	g.scheme = scheme
 	g.kinds = kinds
@@ -237,7 +257,9 @@ func (g *Group) newInformer(whole newInformerFunc) newInformerFunc {
 		if k == nil {
 			return whole(g.withDenialLimit(lw, gvk.GroupKind()), example, resync, indexers)
 		}
-		informer := &loggingInformer{g.member.NewInformer(k.key, lw, example, resync, indexers), g.logger}
+		informer := &partInformer{form: newForm(gvk, example), logger: g.logger, server: toolscache.ToListerWatcherWithContext(lw)}
+		recorded := &toolscache.ListWatch{ListWithContextFunc: informer.list, WatchFuncWithContext: informer.server.WatchWithContext}
+		informer.SharedIndexInformer = g.member.NewInformer(k.key, recorded, example, resync, indexers)
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		k.informers = append(g.running(k), informer)
@@ -245,17 +267,7 @@ func (g *Group) newInformer(whole newInformerFunc) newInformerFunc {
 	}
 }
 
-// loggingInformer runs with the group's logger. The cache gives its informers a context without the manager's logger.
-type loggingInformer struct {
-	toolscache.SharedIndexInformer
-	logger klog.Logger
-}
-
-func (i *loggingInformer) RunWithContext(ctx context.Context) {
-	i.SharedIndexInformer.RunWithContext(log.IntoContext(ctx, i.logger))
-}
-
 // running returns a new slice of the kind's informers that were not removed from the cache. The caller holds the lock.
-func (g *Group) running(k *kind) []toolscache.SharedIndexInformer {
-	return slices.DeleteFunc(slices.Clone(k.informers), toolscache.SharedIndexInformer.IsStopped)
+func (g *Group) running(k *kind) []*partInformer {
+	return slices.DeleteFunc(slices.Clone(k.informers), (*partInformer).IsStopped)
 }

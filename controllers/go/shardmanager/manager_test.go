@@ -28,8 +28,14 @@ import (
 
 // twoPods has a Pod with a Secret in each member's part.
 func twoPods(t *testing.T, options manager.Options, changes ...func(*manager.Options)) *rig {
+	return twoPodsWith(t, nil, options, changes...)
+}
+
+var onlyChildren = []Option{OnlyChildren(secret)}
+
+func twoPodsWith(t *testing.T, declared []Option, options manager.Options, changes ...func(*manager.Options)) *rig {
 	t.Parallel()
-	r := newRig(t, options, changes...)
+	r := newRigWith(t, declared, options, changes...)
 	r.put("Secret", "ours", theirs, r.put("Pod", "ours", ours))
 	r.put("Secret", "theirs", ours, r.put("Pod", "theirs", theirs))
 	return r
@@ -206,7 +212,7 @@ func TestLeavingCancelsAWaitingReconcile(t *testing.T) {
 }
 
 func TestOrdinaryControllerCachesOnlyItsPart(t *testing.T) {
-	r := twoPods(t, manager.Options{})
+	r := twoPodsWith(t, onlyChildren, manager.Options{})
 	r.indexByName()
 	mapped := handler.EnqueueRequestsFromMapFunc(func(ctx context.Context, o client.Object) []reconcile.Request {
 		ctx, cancel := context.WithTimeout(ctx, time.Minute)
@@ -237,14 +243,12 @@ func TestOrdinaryControllerCachesOnlyItsPart(t *testing.T) {
 	if c := r.manager.GetCache().(*shardedCache); c.whole.cache != nil {
 		t.Error("a kind is cached whole")
 	}
-	r.mu.Lock()
-	r.forbidden = "get pods"
-	r.mu.Unlock()
+	r.forbid("get pods")
 	expectRemedy(t, r.manager.GetClient().Get(t.Context(), key("theirs"), &corev1.Pod{}), "grant get")
 }
 
 func TestListsThatNeedEveryObjectGetThem(t *testing.T) {
-	r := twoPods(t, manager.Options{})
+	r := twoPodsWith(t, onlyChildren, manager.Options{})
 	r.indexByName()
 	admitted := make(chan context.Context, 1)
 	r.complete(r.pods().Owns(secret), r.recorder("", func(ctx context.Context, _ reconcile.Request) {
@@ -349,7 +353,7 @@ func TestNewObjectGoesBeforeThoseOfATakeOver(t *testing.T) {
 }
 
 func TestReconcileListsAllOfAKindThatIsOwnedAndReferenced(t *testing.T) {
-	r := twoPods(t, manager.Options{})
+	r := twoPodsWith(t, onlyChildren, manager.Options{})
 	none := handler.EnqueueRequestsFromMapFunc(func(context.Context, client.Object) []reconcile.Request { return nil })
 	r.complete(r.pods().Owns(secret).Watches(secret, none), r.recorder("", func(ctx context.Context, _ reconcile.Request) {
 		if len(r.recorded("")) > 0 {
@@ -387,10 +391,12 @@ func (c fixedCache) List(_ context.Context, out client.ObjectList, _ ...client.L
 
 func TestOwnerThatIsNotTheControllerHearsOfItsChild(t *testing.T) {
 	t.Parallel()
-	for name, watch := range map[string]func(*rig) *builder.Builder{
-		"MatchEveryOwner": func(r *rig) *builder.Builder { return r.pods().Owns(secret, builder.MatchEveryOwner) },
-		"beside Owns": func(r *rig) *builder.Builder {
-			return r.pods().Owns(secret).Watches(secret, handler.EnqueueRequestForOwner(r.manager.GetScheme(), r.manager.GetRESTMapper(), pod))
+	for name, build := range map[string]func(*rig){
+		"MatchEveryOwner": func(r *rig) { r.complete(r.pods().Owns(secret, builder.MatchEveryOwner), r.recorder("")) },
+		"by hand":         func(r *rig) { r.byHand(r.pods().Owns(secret, builder.MatchEveryOwner), r.recorder("")) },
+		"beside Owns": func(r *rig) {
+			everyOwner := handler.EnqueueRequestForOwner(r.manager.GetScheme(), r.manager.GetRESTMapper(), pod)
+			r.complete(r.pods().Owns(secret).Watches(secret, everyOwner), r.recorder(""))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -398,7 +404,7 @@ func TestOwnerThatIsNotTheControllerHearsOfItsChild(t *testing.T) {
 			r := newRig(t, manager.Options{})
 			owner := r.put("Pod", "owner", ours)
 			owner.Controller = nil
-			r.complete(watch(r), r.recorder(""))
+			build(r)
 			r.start()
 			r.awaitSeen("", "owner")
 			// The take-over itself may reconcile the owner twice.
@@ -435,9 +441,7 @@ func TestMemberAndInformersLogThroughTheManagersLogger(t *testing.T) {
 	r.complete(r.pods(), r.recorder(""))
 	r.start()
 	r.awaitSeen("", "ours")
-	r.mu.Lock()
-	r.forbidden = "list pods"
-	r.mu.Unlock()
+	r.forbid("list pods")
 	r.otherLeaves()
 	for _, line := range []string{"sharding: changed the table", "sharding: cannot list or watch a sharded kind"} {
 		r.await(line, func() bool { return strings.Contains(logs.String(), line) })
@@ -446,7 +450,7 @@ func TestMemberAndInformersLogThroughTheManagersLogger(t *testing.T) {
 
 func TestControllerBuiltByHandReportsAnotherOwner(t *testing.T) {
 	options, logs := withLogs()
-	r := twoPods(t, options)
+	r := twoPodsWith(t, onlyChildren, options)
 	other := r.put("Pod", "other", theirs)
 	other.Controller = nil
 	r.put("Secret", "shared", ours, other)

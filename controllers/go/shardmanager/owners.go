@@ -23,7 +23,7 @@ func (c *shardedCache) reportOtherOwner(f form) toolscache.ResourceEventHandler 
 			if c.group.isOtherOwner(owner) && c.whole.holding(f) == nil {
 				once.Do(func() {
 					c.group.logger.Error(nil, "an owner that is not the controller may miss its child; "+
-						"build the controller with group.Complete, or do not declare the kind as owned",
+						"build the controller with group.Complete, or declare the kind with Owned in place of OnlyChildren",
 						"kind", f.gvk.Kind, "child", toolscache.MetaObjectToName(child).String(), "owner", owner.Name)
 				})
 			}

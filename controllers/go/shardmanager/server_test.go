@@ -12,6 +12,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"regexp"
 	"slices"
 	"strconv"
@@ -25,6 +26,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/fields"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/apimachinery/pkg/watch"
@@ -70,6 +73,11 @@ type rig struct {
 
 // newRig makes the changes to the options that the group returns.
 func newRig(t *testing.T, options manager.Options, changes ...func(*manager.Options)) *rig {
+	return newRigWith(t, nil, options, changes...)
+}
+
+// newRigWith also gives the group further options.
+func newRigWith(t *testing.T, declared []Option, options manager.Options, changes ...func(*manager.Options)) *rig {
 	r := &rig{t: t, result: make(chan error, 1), seen: map[string][]string{}}
 	r.lease.APIVersion, r.lease.Kind, r.lease.UID = "coordination.k8s.io/v1", "Lease", "lease"
 	r.lease.Annotations = map[string]string{"weir.dev/slots": `{"version":1,"generation":1,"members":{"other":{"slots":"128-255"}}}`}
@@ -78,7 +86,7 @@ func newRig(t *testing.T, options manager.Options, changes ...func(*manager.Opti
 	t.Cleanup(server.Close)
 	config := &rest.Config{Host: server.URL, QPS: -1}
 	var err error
-	r.group, err = New(config, "group", Primary(pod), Owned(secret), Namespace("ops"))
+	r.group, err = New(config, "group", append(declared, Primary(pod), Owned(secret), Namespace("ops"))...)
 	r.must(err)
 	options.Metrics.BindAddress = "0"
 	options.Controller.SkipNameValidation = new(true)
@@ -121,12 +129,34 @@ func (r *rig) put(kind, name string, slot uint8, owners ...metav1.OwnerReference
 
 // remove deletes an object. Its last write has a deletionTimestamp.
 func (r *rig) remove(kind, name string) {
+	r.edit(kind, name, func(o *metav1.PartialObjectMetadata) { o.DeletionTimestamp = new(metav1.Now()) })
+}
+
+func (r *rig) edit(kind, name string, change func(*metav1.PartialObjectMetadata)) {
 	objects, _ := r.current(kind)
 	o := objects[slices.IndexFunc(objects, func(o *metav1.PartialObjectMetadata) bool { return o.Name == name })].DeepCopy()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	o.ResourceVersion, o.DeletionTimestamp = strconv.Itoa(len(r.writes)+1), new(metav1.Now())
+	change(o)
+	o.ResourceVersion = strconv.Itoa(len(r.writes) + 1)
 	r.writes = append(r.writes, o)
+}
+
+func (r *rig) label(kind, name, key string) {
+	r.edit(kind, name, func(o *metav1.PartialObjectMetadata) { o.Labels = map[string]string{key: "true"} })
+}
+
+func (r *rig) forbid(action string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.forbidden = action
+}
+
+// isSelected applies the selectors of a query. An object's field "type" is its label "type".
+func isSelected(o *metav1.PartialObjectMetadata, query url.Values) bool {
+	byLabel, _ := labels.Parse(query.Get("labelSelector"))
+	values := fields.Set{"metadata.name": o.Name, "metadata.namespace": o.Namespace, "type": o.Labels["type"]}
+	return byLabel.Matches(labels.Set(o.Labels)) && fields.ParseSelectorOrDie(query.Get("fieldSelector")).Matches(values)
 }
 
 // since returns the writes of a kind after the revision, and the latest revision.
@@ -204,7 +234,7 @@ func (r *rig) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 			objects, revision = r.since(kind, revision)
 			for _, o := range objects {
 				change := watch.Added
-				if o.DeletionTimestamp != nil {
+				if o.DeletionTimestamp != nil || !isSelected(o, query) {
 					change = watch.Deleted
 				}
 				send(map[string]any{"type": change, "object": o})
@@ -212,6 +242,7 @@ func (r *rig) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 			w.(http.Flusher).Flush()
 		}, 20*time.Millisecond)
 	default:
+		objects = slices.DeleteFunc(objects, func(o *metav1.PartialObjectMetadata) bool { return !isSelected(o, query) })
 		send(map[string]any{"apiVersion": "v1", "kind": kind + "List", "metadata": metav1.ListMeta{ResourceVersion: strconv.Itoa(revision)}, "items": objects})
 	}
 }
@@ -252,10 +283,12 @@ func (r *rig) serveLease(request *http.Request) *coordinationv1.Lease {
 	return r.lease.DeepCopy()
 }
 
-func (r *rig) hasRequested(action string) bool {
+func (r *rig) hasRequested(action string) bool { return r.countRequests(action) > 0 }
+
+func (r *rig) countRequests(action string) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return slices.Contains(r.requests, action)
+	return len(slices.DeleteFunc(slices.Clone(r.requests), func(other string) bool { return other != action }))
 }
 
 func (r *rig) pods() *builder.Builder {
@@ -273,11 +306,15 @@ func (r *rig) recorder(label string, steps ...func(context.Context, reconcile.Re
 		for _, step := range steps {
 			step(ctx, request)
 		}
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		r.seen[label] = append(r.seen[label], request.Name)
+		r.record(label, request.Name)
 		return reconcile.Result{}, nil
 	})
+}
+
+func (r *rig) record(label, name string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.seen[label] = append(r.seen[label], name)
 }
 
 func (r *rig) recorded(label string) []string {

@@ -108,12 +108,22 @@ func (i routedInformer) addSharded(s *opened, h controllerHandler, events toolsc
 		i.kind.isReferenced.Store(true)
 		_, err = i.cache.useWhole(context.Background(), i.form, "a sharded controller watches it other than by For or Owns")
 	} else if i.kind.key == sharding.Owned && s.owns == nil {
-		_, err = i.Informer.AddEventHandler(i.cache.reportOtherOwner(i.form))
+		err = i.coverOtherOwners()
 	}
 	if err != nil {
 		return nil, err
 	}
 	return i.Informer.AddEventHandlerWithOptions(tombstoneHandler{events, i.cache, i.kind}, options)
+}
+
+// coverOtherOwners is for an Owns that Complete has not seen, and that may match every owner.
+func (i routedInformer) coverOtherOwners() (err error) {
+	if i.kind.hasOnlyChildren {
+		_, err = i.Informer.AddEventHandler(i.cache.reportOtherOwner(i.form))
+	} else {
+		_, err = i.cache.useWhole(context.Background(), i.form, "a controller that Complete has not built owns it; "+declareOnlyChildren)
+	}
+	return err
 }
 
 // staysInSlot is true if the handler enqueues only objects in the slot of the event's object. Call it once for a handler.
@@ -187,6 +197,14 @@ func (s *opened) isHandling(ctx context.Context) bool {
 	defer s.handlersMu.RUnlock()
 	// Unlike source.Kind, source.Informer uses the controller's own context, which other runnables have too.
 	return slices.ContainsFunc(s.handlers, func(h controllerHandler) bool { return h.derives(ctx) && !h.derives(s.ctx) })
+}
+
+// isHandling is true for the context of a sharded controller's event handler. With a source.Informer, it may also be true for
+// that of another runnable.
+func (g *Group) isHandling(ctx context.Context) bool {
+	return slices.ContainsFunc(g.allSources(), func(s *opened) bool {
+		return slices.ContainsFunc(s.allHandlers(), func(h controllerHandler) bool { return h.derives(ctx) })
+	})
 }
 
 func (s *opened) allHandlers() []controllerHandler {
