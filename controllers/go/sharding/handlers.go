@@ -1,4 +1,4 @@
-// The notifications for a sharded informer's handlers: additions that are take-overs, and errors of lists and watches.
+// The notifications for a sharded informer's handlers: additions and deletions that are moves, and errors of lists and watches.
 
 package sharding
 
@@ -9,7 +9,20 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/resourceversion"
 	"k8s.io/client-go/tools/cache"
+
+	"weir.dev/controllers/internal/moved"
 )
+
+// Moved reports whether the object of a sharded informer's delete event has only gone to another member. Drop its state from
+// memory in either case, but clean up only after a real deletion.
+//
+// A child that gets an owner in another member's slot, or loses its owner, leaves an informer of [Member.NewInformer] as it
+// would leave a label selector: like a deleted object. In a manager's cache, package shardmanager reports it as moved.
+func Moved(item any) bool { return moved.IsMarked(item) }
+
+func (i *informer) SetTransform(transform cache.TransformFunc) error {
+	return i.SharedIndexInformer.SetTransform(moved.KeepingMark(transform))
+}
 
 func (i *informer) AddEventHandler(handler cache.ResourceEventHandler) (cache.ResourceEventHandlerRegistration, error) {
 	return i.AddEventHandlerWithOptions(handler, cache.HandlerOptions{})

@@ -46,8 +46,8 @@ func (k Key) field() string {
 }
 
 // NewInformer is [cache.NewSharedIndexInformer] for a sharded kind. The informer holds the objects of the member's slots,
-// and its handlers see a slot that moves as additions or deletions. The objects that come with a slot count as
-// its initial list. Without slots the informer is empty and synced.
+// and its handlers see a slot that moves as additions or deletions; [Moved] tells those from real deletions. The objects that
+// come with a slot count as its initial list. Without slots the informer is empty and synced.
 //
 // No slot opens until the informer runs and holds it. A transform must keep each object's uid and resourceVersion.
 func (m *Member) NewInformer(key Key, lw cache.ListerWatcher, example runtime.Object, resync time.Duration, indexers cache.Indexers) cache.SharedIndexInformer {
@@ -112,7 +112,7 @@ type source struct {
 	listed    target
 	selector  string // empty once the server has refused it
 	revision  string // to watch from; empty if a list is needed
-	delivered map[string]version
+	delivered map[string]delivery
 }
 
 // IsWatchListSemanticsUnSupported makes the reflector begin with a list.
@@ -129,9 +129,9 @@ func (s *source) initialList(ctx context.Context, _ metav1.ListOptions) (runtime
 	}
 	s.noteFirstLists()
 	list := &internalversion.List{ListMeta: metav1.ListMeta{ResourceVersion: s.revision}}
-	s.delivered = make(map[string]version, len(objects))
+	s.delivered = make(map[string]delivery, len(objects))
 	for _, o := range objects {
-		s.delivered[keyOf(o)] = versionOf(o)
+		s.delivered[keyOf(o)] = s.deliveryOf(o)
 		list.Items = append(list.Items, o)
 	}
 	return list, nil

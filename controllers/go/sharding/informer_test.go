@@ -98,9 +98,19 @@ func startInformer(t *testing.T, key Key) *scripted {
 	_, err := s.informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
 		AddFunc:    func(o any) { record("add", o) },
 		UpdateFunc: func(_, o any) { record("update", o) },
-		DeleteFunc: func(o any) { record("delete", o) },
+		DeleteFunc: func(o any) {
+			if Moved(o) {
+				record("move", o)
+			} else {
+				record("delete", o)
+			}
+		},
 	})
 	must(t, err)
+	must(t, s.informer.SetTransform(func(o any) (any, error) {
+		o.(*corev1.ConfigMap).Annotations = nil
+		return o, nil
+	}))
 	s.member.OnOpen(func(slots Slots) {
 		s.opened <- fmt.Sprint(slots, " ", slices.Sorted(slices.Values(s.informer.GetStore().ListKeys())))
 	})
@@ -157,7 +167,7 @@ func TestMoveSendsOnlyTheDifferenceAndThenOpens(t *testing.T) {
 	s.serve(nil, inSlot("stays", 1, "1"), inSlot("goes", 2, "2"), inSlot("comes", 3, "3"), inSlot("changes", 4, "9"))
 	s.own("1,3-4")
 	expect(t, s.opened, "3 [changes comes stays]")
-	expect(t, s.events, "delete goes@2 in 2", "add comes@3 in 3", "update changes@9 in 4")
+	expect(t, s.events, "move goes@2 in 2", "add comes@3 in 3", "update changes@9 in 4")
 	if next(t, s.watches); !first.IsStopped() {
 		t.Error("two watches are open")
 	}
@@ -165,12 +175,12 @@ func TestMoveSendsOnlyTheDifferenceAndThenOpens(t *testing.T) {
 	s.serve(nil, inSlot("stays", 3, "11"))
 	s.own("1,3")
 	got := []string{next(t, s.events), next(t, s.events), next(t, s.events)}
-	if !slices.Contains(got, "delete stays@1 in 1") {
-		t.Errorf("an object that was created again is not deleted first: %v", got)
+	if slices.Sort(got); !slices.Equal(got, []string{"delete comes@3 in 3", "delete stays@1 in 1", "move changes@9 in 4"}) {
+		t.Errorf("want two deletions and a move before the object that was created again: %v", got)
 	}
 	expect(t, s.events, "add stays@11 in 3")
 	s.own("")
-	expect(t, s.events, "delete stays@11 in 3")
+	expect(t, s.events, "move stays@11 in 3")
 }
 
 func TestChildFollowsItsController(t *testing.T) {

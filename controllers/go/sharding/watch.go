@@ -16,6 +16,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/tools/cache"
+
+	"weir.dev/controllers/internal/moved"
 )
 
 const (
@@ -30,6 +32,14 @@ type version struct {
 }
 
 func versionOf(o metav1.Object) version { return version{o.GetUID(), o.GetResourceVersion()} }
+
+// delivery is the state of an object that the reflector was last given.
+type delivery struct {
+	version
+	slot uint8
+}
+
+func (s *source) deliveryOf(o metav1.Object) delivery { return delivery{versionOf(o), s.key.slot(o)} }
 
 func keyOf(o metav1.Object) string { return cache.MetaObjectToName(o).String() }
 
@@ -160,7 +170,7 @@ func (f *feed) forward(ctx context.Context, event watch.Event) error {
 		delete(f.delivered, key)
 		f.send(ctx, watch.Deleted, o)
 	default:
-		f.remove(ctx, key)
+		f.remove(ctx, key, false)
 	}
 	return nil
 }
@@ -173,11 +183,11 @@ func (f *feed) sendDifference(ctx context.Context, objects []object) {
 	}
 	for key, old := range f.delivered {
 		if uid, found := listed[key]; !found || uid != old.uid {
-			f.remove(ctx, key)
+			f.remove(ctx, key, !found && !f.listed.slots.Has(old.slot))
 		}
 	}
 	for _, o := range objects {
-		if f.delivered[keyOf(o)] != versionOf(o) {
+		if f.delivered[keyOf(o)].version != versionOf(o) {
 			f.put(ctx, o)
 		}
 	}
@@ -192,13 +202,13 @@ func (f *feed) put(ctx context.Context, o object) {
 	if _, isDelivered := f.delivered[key]; isDelivered {
 		change = watch.Modified
 	}
-	f.delivered[key] = versionOf(o)
+	f.delivered[key] = f.deliveryOf(o)
 	f.send(ctx, change, o)
 }
 
 // remove deletes an object from the cache. The event carries its last state, whose owner must hear of it, as a copy,
 // because the informer's transform may write to it.
-func (f *feed) remove(ctx context.Context, key string) {
+func (f *feed) remove(ctx context.Context, key string, hasMoved bool) {
 	var last object
 	if !waitUntil(ctx, func() bool { last = f.shown(key); return last != nil }) {
 		return
@@ -206,7 +216,10 @@ func (f *feed) remove(ctx context.Context, key string) {
 	deleted := last.DeepCopyObject()
 	if reflect.TypeOf(deleted) != reflect.TypeOf(f.blank) {
 		// A transform changed the type, and the reflector would ignore the event.
-		deleted = f.stub(key, f.delivered[key])
+		deleted = f.stub(key, f.delivered[key].version)
+	}
+	if hasMoved {
+		moved.Mark(deleted)
 	}
 	delete(f.delivered, key)
 	f.send(ctx, watch.Deleted, deleted)
@@ -234,7 +247,7 @@ func (f *feed) send(ctx context.Context, change watch.EventType, o runtime.Objec
 // shown returns the store's object if it is the one that was last delivered.
 func (f *feed) shown(key string) object {
 	item, _, _ := f.store.GetByKey(key)
-	if o, found := item.(object); found && versionOf(o) == f.delivered[key] {
+	if o, found := item.(object); found && versionOf(o) == f.delivered[key].version {
 		return o
 	}
 	return nil

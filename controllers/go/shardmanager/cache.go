@@ -36,6 +36,8 @@ type shardedCache struct {
 	mapper meta.RESTMapper
 	whole  *wholeCache
 	server func() (client.Client, error)
+	// checks has an element for each deletion of a child that is being checked.
+	checks chan struct{}
 }
 
 func (g *Group) newCache(create cache.NewCacheFunc, config *rest.Config, options cache.Options) (cache.Cache, error) {
@@ -47,7 +49,7 @@ func (g *Group) newCache(create cache.NewCacheFunc, config *rest.Config, options
 		return nil, err
 	}
 	c := &shardedCache{
-		Cache: part, group: g, scheme: options.Scheme, mapper: options.Mapper,
+		Cache: part, group: g, scheme: options.Scheme, mapper: options.Mapper, checks: make(chan struct{}, maxChecks),
 		whole: &wholeCache{create: func() (cache.Cache, error) { return create(config, options) }, logger: g.logger, forms: map[form]*wholeForm{}},
 		server: sync.OnceValues(func() (client.Client, error) {
 			return client.New(config, client.Options{HTTPClient: options.HTTPClient, Scheme: options.Scheme, Mapper: options.Mapper})

@@ -138,12 +138,9 @@ func (h tombstoneHandler) OnUpdate(old, item any) {
 }
 
 func (h tombstoneHandler) OnDelete(item any) {
-	last := item
-	if unknown, isUnknown := item.(toolscache.DeletedFinalStateUnknown); isUnknown {
-		last = unknown.Obj
-	}
-	if o, hasMetadata := last.(metav1.Object); hasMetadata && h.kind.key == sharding.Primary {
-		h.cache.group.bury(h.kind, client.ObjectKey{Namespace: o.GetNamespace(), Name: o.GetName()}, o.GetUID())
+	last := objectOf(item)
+	if last != nil && h.kind.key == sharding.Primary {
+		h.cache.group.bury(h.kind, client.ObjectKeyFromObject(last), last.GetUID())
 	}
 	h.noteChild(last)
 	h.next.OnDelete(item)

@@ -80,25 +80,6 @@ func TestNameThatWasCreatedAgainElsewhereIsNotDeleted(t *testing.T) {
 	}
 }
 
-func TestMoveIsNotADeletion(t *testing.T) {
-	r := twoPods(t, manager.Options{})
-	var hasLeft atomic.Bool
-	r.complete(r.pods().Owns(secret).WithEventFilter(predicate.Funcs{DeleteFunc: func(event.DeleteEvent) bool {
-		hasLeft.Store(true)
-		return true
-	}}), r.cleaner(succeeds))
-	r.start()
-	r.awaitSeen("found", "ours")
-	r.otherTakesAll()
-	r.await("the object to leave the cache", hasLeft.Load)
-	r.must(r.group.Ready(nil))
-	r.otherLeaves()
-	r.awaitSeen("found", "theirs")
-	if len(r.recorded("gone")) > 0 {
-		t.Errorf("%v counted as deleted", r.recorded("gone"))
-	}
-}
-
 func TestChildrenRevealADeletionDuringAHandOver(t *testing.T) {
 	r := twoPods(t, manager.Options{})
 	r.remove("Pod", "theirs")

@@ -4,7 +4,8 @@
 // A program declares its sharded kinds in [New], passes [Group.Options] to the manager, and builds each sharded
 // controller with [Group.Complete]. If it leaves a step out, it fails at start with an error that names the step. All other
 // controllers of the manager, and reads through its client, still see every object. An informer that the program takes from
-// the cache itself holds this member's part, and its handlers see a slot that moves as additions or deletions.
+// the cache itself holds this member's part. Its handlers see a slot that moves as additions or deletions, which
+// [sharding.Moved] tells from real ones. The predicates and handlers of a controller get no such deletions.
 package shardmanager
 
 import (

@@ -115,6 +115,12 @@ func (h controllerHandler) mappingIs(name string) bool {
 	return packageOf(h.mapping) == controllerRuntime+"handler" && strings.HasPrefix(reflect.Indirect(h.mapping).Type().Name(), name+"[")
 }
 
+// hasPredicates is also true if it cannot tell.
+func (h controllerHandler) hasPredicates() bool {
+	predicates := reflect.Indirect(reflect.ValueOf(h.events)).FieldByName("predicates")
+	return predicates.Kind() != reflect.Slice || predicates.Len() > 0
+}
+
 // enqueuesObject recognizes the mapping of For.
 func (h controllerHandler) enqueuesObject() bool { return h.mappingIs("TypedEnqueueRequestForObject") }
 

@@ -5,6 +5,7 @@ package shardmanager
 import (
 	"context"
 	"slices"
+	"time"
 
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	toolscache "k8s.io/client-go/tools/cache"
@@ -37,7 +38,7 @@ func (c *shardedCache) GetInformerForKind(ctx context.Context, gvk schema.GroupV
 	return c.GetInformer(ctx, example, options...)
 }
 
-// routedInformer intercepts the method by which the sources of controller-runtime add their handlers.
+// routedInformer intercepts the handlers that the sources of controller-runtime, or the program itself, add.
 type routedInformer struct {
 	cache.Informer
 	cache *shardedCache
@@ -51,13 +52,29 @@ type routedIndexInformer struct {
 	routed routedInformer
 }
 
+func (i routedIndexInformer) AddEventHandler(events toolscache.ResourceEventHandler) (registration, error) {
+	return i.routed.AddEventHandler(events)
+}
+
+func (i routedIndexInformer) AddEventHandlerWithResyncPeriod(events toolscache.ResourceEventHandler, period time.Duration) (registration, error) {
+	return i.routed.AddEventHandlerWithResyncPeriod(events, period)
+}
+
 func (i routedIndexInformer) AddEventHandlerWithOptions(events toolscache.ResourceEventHandler, options toolscache.HandlerOptions) (registration, error) {
 	return i.routed.AddEventHandlerWithOptions(events, options)
 }
 
+func (i routedInformer) AddEventHandler(events toolscache.ResourceEventHandler) (registration, error) {
+	return i.Informer.AddEventHandler(i.forProgram(events))
+}
+
+func (i routedInformer) AddEventHandlerWithResyncPeriod(events toolscache.ResourceEventHandler, period time.Duration) (registration, error) {
+	return i.Informer.AddEventHandlerWithResyncPeriod(i.forProgram(events), period)
+}
+
 func (i routedInformer) AddEventHandlerWithOptions(events toolscache.ResourceEventHandler, options toolscache.HandlerOptions) (registration, error) {
 	if !isFromController(events) {
-		return i.Informer.AddEventHandlerWithOptions(events, options)
+		return i.Informer.AddEventHandlerWithOptions(i.forProgram(events), options)
 	}
 	h, err := inspectHandler(events, i)
 	if err != nil {
@@ -113,7 +130,7 @@ func (i routedInformer) addSharded(s *opened, h controllerHandler, events toolsc
 	if err != nil {
 		return nil, err
 	}
-	return i.Informer.AddEventHandlerWithOptions(tombstoneHandler{events, i.cache, i.kind}, options)
+	return i.Informer.AddEventHandlerWithOptions(s.forController(h, tombstoneHandler{events, i.cache, i.kind}), options)
 }
 
 // coverOtherOwners is for an Owns that Complete has not seen, and that may match every owner.
@@ -138,6 +155,15 @@ func (s *opened) staysInSlot(h controllerHandler, f form) bool {
 	defer s.handlersMu.Unlock()
 	s.owns[f]--
 	return s.owns[f] >= 0
+}
+
+// isPlainOwns is true if the handler is known to be that of an Owns that follows only the controlling owner. It becomes false
+// when the controller turns out to have a further handler that looks the same.
+func (s *opened) isPlainOwns(h controllerHandler) bool {
+	s.handlersMu.RLock()
+	defer s.handlersMu.RUnlock()
+	remaining, isOwned := s.owns[h.informer.form]
+	return isOwned && remaining >= 0 && h.enqueuesOwner()
 }
 
 // unboundHandler belongs to no sharded controller yet. Nothing announces a controller that shares both its gate and its
