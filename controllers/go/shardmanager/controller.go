@@ -33,6 +33,8 @@ type admission struct {
 	kind   *kind
 	object metav1.Object
 	isOver atomic.Bool
+	// mustRepeat is set when the reconcile meets a child of its object's predecessor.
+	mustRepeat atomic.Bool
 }
 
 type admissionKey struct{}
@@ -46,8 +48,9 @@ func admissionOf(ctx context.Context) *admission {
 }
 
 // Gate returns a reconciler that calls inner only for objects in this member's open slots, and keeps a slot from moving
-// while inner runs. For an object that was deleted from an open slot it calls inner once the server has confirmed that the name
-// is gone. It drops other requests. The context of inner is cancelled when the member begins to leave, or cannot renew.
+// while inner runs. For a name without an object, the member that has owned the object calls inner, or else the owner of the
+// name's own slot, once the server has confirmed that the object is missing. Other requests wait until their slot opens in this
+// member. The context of inner is cancelled when the member begins to leave, or cannot renew.
 //
 // Each controller needs a Gate and an [Group.Opened]. [Group.Complete] adds both.
 func (g *Group) Gate(primary client.Object, inner reconcile.Reconciler) reconcile.Reconciler {
@@ -64,21 +67,50 @@ func (g *Group) Gate(primary client.Object, inner reconcile.Reconciler) reconcil
 }
 
 func (g *Group) gate(k *kind, inner reconcile.Reconciler) reconcile.Reconciler {
-	return reconcile.Func(func(ctx context.Context, request reconcile.Request) (reconcile.Result, error) {
-		if strings.HasPrefix(request.Name, probePrefix) {
-			g.answerProbe(k, request)
-			return reconcile.Result{}, nil
-		} else if g.stopping.Err() != nil {
-			return reconcile.Result{}, nil
+	return &gate{group: g, kind: k, inner: inner}
+}
+
+type gate struct {
+	group   *Group
+	kind    *kind
+	inner   reconcile.Reconciler
+	waiting waitingRequests
+}
+
+func (g *gate) Reconcile(ctx context.Context, request reconcile.Request) (reconcile.Result, error) {
+	if strings.HasPrefix(request.Name, probePrefix) {
+		g.answerProbe(request)
+		return reconcile.Result{}, nil
+	} else if g.group.stopping.Err() != nil {
+		return reconcile.Result{}, nil
+	}
+	// This comes first, or a slot that opens just after the refusal would not find the request.
+	g.waiting.add(request)
+	cached := g.group.cached(g.kind, request.NamespacedName)
+	for _, object := range cached {
+		if ctx, done, ok := g.group.admit(ctx, g.kind, object); ok {
+			defer done()
+			return admissionOf(ctx).repeatIfNeeded(g.call(ctx, request))
 		}
-		for _, object := range g.cached(k, request.NamespacedName) {
-			if ctx, done, ok := g.admit(ctx, k, object); ok {
-				defer done()
-				return inner.Reconcile(ctx, request)
-			}
+	}
+	if deleted := g.kind.tombstone(request.NamespacedName); deleted != nil {
+		if ctx, done, ok := g.group.admit(ctx, g.kind, deleted); ok {
+			defer done()
+			return g.reconcileDeleted(ctx, request, deleted)
 		}
-		return g.reconcileDeleted(ctx, k, request, inner)
-	})
+	}
+	if len(cached) == 0 {
+		if ctx, done, ok := g.group.admit(ctx, g.kind, g.standIn(request)); ok {
+			defer done()
+			return g.reconcileUnknown(ctx, request)
+		}
+	}
+	return reconcile.Result{}, nil
+}
+
+func (g *gate) call(ctx context.Context, request reconcile.Request) (reconcile.Result, error) {
+	g.waiting.remove(request)
+	return g.inner.Reconcile(ctx, request)
 }
 
 // admit returns the context for a reconcile of the object, if its slot is open.
@@ -119,9 +151,10 @@ func (g *Group) cached(k *kind, key client.ObjectKey) (objects []metav1.Object) 
 	return objects
 }
 
-func (g *Group) answerProbe(k *kind, request reconcile.Request) {
-	for _, s := range g.allSources() {
-		if s.kind == k && s.probe == request {
+func (g *gate) answerProbe(request reconcile.Request) {
+	for _, s := range g.group.allSources() {
+		if s.kind == g.kind && s.probe == request {
+			s.gate.Store(g)
 			s.markWorking()
 		}
 	}
@@ -187,6 +220,8 @@ type opened struct {
 	probe      reconcile.Request
 	answered   chan struct{}
 	answerOnce sync.Once
+	// gate has answered the probe. It stays nil if a reconciler around it drops requests that name no object.
+	gate atomic.Pointer[gate]
 
 	isUsed atomic.Bool
 	// started is closed when the controller's context and queue are set.

@@ -1,9 +1,8 @@
-// Lets the owner of a slot reconcile the objects that were deleted from it. A request has only a name, so a tombstone keeps
-// the uid, and with it the slot.
+// Chooses the member that reconciles a name without an object. A request has only a name, and so no slot.
 //
-// If a request names an object that is not cached, the library takes the slot from the tombstone's uid. If
-// that slot is open, the library gets the object of that name from the server, and calls the reconciler only
-// after a 404. If the server has an object with another uid, the tombstone ends.
+// A tombstone keeps the uid of a deleted object, and with it the slot. Without a tombstone in an open slot, the name's own hash
+// gives the slot. In both cases the library first asks the server, since another member may cache an object of that name. If
+// that has another uid, the tombstone ends.
 
 package shardmanager
 
@@ -24,31 +23,61 @@ import (
 	"weir.dev/controllers/sharding"
 )
 
-// reconcileDeleted calls inner if the name has a tombstone in an open slot, and the server has no object of that name.
-func (g *Group) reconcileDeleted(ctx context.Context, k *kind, request reconcile.Request, inner reconcile.Reconciler) (reconcile.Result, error) {
-	deleted := k.tombstone(request.NamespacedName)
-	if deleted == nil {
-		return reconcile.Result{}, nil
-	}
-	ctx, done, ok := g.admit(ctx, k, deleted)
-	if !ok {
-		return reconcile.Result{}, nil
-	}
-	defer done()
+// reconcileDeleted calls the reconciler if the server has no object of the tombstone's name.
+func (g *gate) reconcileDeleted(ctx context.Context, request reconcile.Request, deleted client.Object) (reconcile.Result, error) {
 	key := client.ObjectKeyFromObject(deleted)
-	live, err := g.cache.liveUID(ctx, k, key)
+	live, err := g.group.cache.liveUID(ctx, g.kind, key)
 	if live != "" {
-		if live != deleted.UID {
-			k.tombstones.supersede(key, deleted.UID)
+		if live != deleted.GetUID() {
+			g.kind.tombstones.supersede(key, deleted.GetUID())
 		}
 		return reconcile.Result{}, nil
 	}
 	var result reconcile.Result
 	if err == nil {
-		result, err = inner.Reconcile(ctx, request)
+		result, err = g.call(ctx, request)
 	}
-	k.tombstones.renew(key, deleted.UID, result.RequeueAfter)
+	g.kind.tombstones.renew(key, deleted.GetUID(), result.RequeueAfter)
 	return result, err
+}
+
+// standIn returns an object whose uid is made of the request's name, and so has the same slot in every member.
+func (g *gate) standIn(request reconcile.Request) client.Object {
+	key := g.group.cache.scoped(g.kind, request.NamespacedName)
+	return &metav1.PartialObjectMetadata{ObjectMeta: metav1.ObjectMeta{Namespace: key.Namespace, Name: key.Name, UID: types.UID(key.String())}}
+}
+
+// reconcileUnknown calls the reconciler unless the name has an object, whose owner gets the same request.
+func (g *gate) reconcileUnknown(ctx context.Context, request reconcile.Request) (reconcile.Result, error) {
+	c := g.group.cache
+	if c.isInWhole(ctx, g.kind, request.NamespacedName) {
+		return reconcile.Result{}, nil
+	} else if live, err := c.liveUID(ctx, g.kind, request.NamespacedName); live != "" || err != nil {
+		return reconcile.Result{}, err
+	}
+	return g.call(ctx, request)
+}
+
+// isInWhole saves a request if the replica caches the kind whole anyway. If that cache lags behind a deletion, the object's
+// owner has a tombstone.
+func (c *shardedCache) isInWhole(ctx context.Context, k *kind, key client.ObjectKey) bool {
+	return slices.ContainsFunc(c.group.informers(k), func(part *partInformer) bool {
+		informer := c.whole.informer(part.form)
+		whole := c.whole.holding(part.form)
+		if informer == nil || whole == nil || !informer.HasSynced() {
+			return false
+		}
+		found, err := c.blank(part.form)
+		return err == nil && whole.Get(ctx, key, found, client.UnsafeDisableDeepCopy) == nil
+	})
+}
+
+// scoped removes the namespace from the key of a cluster-scoped object.
+func (c *shardedCache) scoped(k *kind, key client.ObjectKey) client.ObjectKey {
+	if isNamespaced, err := apiutil.IsGVKNamespaced(k.gvk, c.mapper); err == nil && !isNamespaced {
+		key.Namespace = ""
+	}
+	return key
 }
 
 // tombstone returns nil if there is none.
@@ -65,7 +94,7 @@ func (k *kind) tombstone(key client.ObjectKey) *metav1.PartialObjectMetadata {
 func (c *shardedCache) liveUID(ctx context.Context, k *kind, key client.ObjectKey) (types.UID, error) {
 	found, err := c.lookUpMetadata(ctx, k, key)
 	if err != nil {
-		return "", fmt.Errorf("sharding: cannot tell whether the %s %s was deleted: %w", k.gvk.Kind, key, err)
+		return "", fmt.Errorf("sharding: cannot tell whether the %s %s exists: %w", k.gvk.Kind, key, err)
 	} else if found == nil {
 		return "", nil
 	}
@@ -74,10 +103,17 @@ func (c *shardedCache) liveUID(ctx context.Context, k *kind, key client.ObjectKe
 
 // bury leaves a tombstone if the slot is open. Objects that move away leave the cache only after their slot has closed.
 func (g *Group) bury(k *kind, key client.ObjectKey, uid types.UID) {
-	if done, isOpen := g.member.Admit(uid); isOpen {
+	if g.isOpen(uid) {
 		k.tombstones.add(key, uid)
+	}
+}
+
+func (g *Group) isOpen(uid types.UID) bool {
+	done, isOpen := g.member.Admit(uid)
+	if isOpen {
 		done()
 	}
+	return isOpen
 }
 
 // buryOwner leaves a tombstone for a child's controller that is primary and not cached, and returns its kind and key.
@@ -94,9 +130,7 @@ func (c *shardedCache) buryOwner(child metav1.Object) (*kind, client.ObjectKey) 
 	if k == nil || k.key != sharding.Primary || len(g.cached(k, key)) > 0 {
 		return nil, client.ObjectKey{}
 	}
-	if isNamespaced, err := apiutil.IsGVKNamespaced(k.gvk, c.mapper); err == nil && !isNamespaced {
-		key.Namespace = ""
-	}
+	key = c.scoped(k, key)
 	g.bury(k, key, owner.UID)
 	return k, key
 }
@@ -123,8 +157,10 @@ func (g *Group) missingOwners(primary *kind, slots sharding.Slots) (keys []clien
 type tombstoneHandler struct {
 	next  toolscache.ResourceEventHandler
 	cache *shardedCache
-	kind  *kind
+	kind  *kind // nil for children whose kind is not declared
 }
+
+func (h tombstoneHandler) isPrimary() bool { return h.kind != nil && h.kind.key == sharding.Primary }
 
 func (h tombstoneHandler) OnAdd(item any, isInInitialList bool) {
 	h.noteChild(item)
@@ -139,7 +175,7 @@ func (h tombstoneHandler) OnUpdate(old, item any) {
 
 func (h tombstoneHandler) OnDelete(item any) {
 	last := objectOf(item)
-	if last != nil && h.kind.key == sharding.Primary {
+	if last != nil && h.isPrimary() {
 		h.cache.group.bury(h.kind, client.ObjectKeyFromObject(last), last.GetUID())
 	}
 	h.noteChild(last)
@@ -147,7 +183,7 @@ func (h tombstoneHandler) OnDelete(item any) {
 }
 
 func (h tombstoneHandler) noteChild(item any) {
-	if child, hasMetadata := item.(metav1.Object); hasMetadata && h.kind.key == sharding.Owned {
+	if child, hasMetadata := item.(metav1.Object); hasMetadata && !h.isPrimary() {
 		h.cache.buryOwner(child)
 	}
 }

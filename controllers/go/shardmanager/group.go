@@ -176,7 +176,7 @@ func (g *Group) Ready(*http.Request) error {
 }
 
 // Options returns the manager's options with a cache that shards the declared kinds. Cache.NewInformer, if set, still
-// builds the informers of all other kinds.
+// builds the informers of all other kinds, and NewClient the client, which the group wraps.
 //
 // Leader election stays, for work that must run once in the cluster, and also keeps the group apart from an unsharded
 // release of the program. Set RetryPeriod and LeaderElectionResourceLockInterface before this call.
@@ -190,6 +190,7 @@ func (g *Group) Options(options manager.Options) manager.Options {
 	if options.Logger.GetSink() != nil {
 		g.logger = options.Logger.WithName("sharding")
 	}
+	options.NewClient = g.newClient(options.NewClient)
 	reads := options.Client.Cache
 	g.electsLeader = options.LeaderElection
 	lock, lockErr := g.wrapElection(&options)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes/scheme"
 	"k8s.io/client-go/rest"
@@ -89,7 +90,7 @@ func newGroup(t *testing.T, options ...Option) *Group {
 // createCache does the part of manager.New that concerns the group.
 func createCache(g *Group, options manager.Options) error {
 	options.NewCache = func(*rest.Config, cache.Options) (cache.Cache, error) { return nil, nil }
-	_, err := g.Options(options).NewCache(nil, cache.Options{Scheme: scheme.Scheme})
+	_, err := g.Options(options).NewCache(nil, cache.Options{Scheme: scheme.Scheme, Mapper: meta.NewDefaultRESTMapper(nil)})
 	return err
 }
 

@@ -220,6 +220,8 @@ func (r *rig) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 		}})
 	case kind == "" || query.Has("sendInitialEvents"):
 		w.WriteHeader(http.StatusBadRequest)
+	case request.Method == http.MethodPost:
+		w.WriteHeader(http.StatusConflict) // every name is taken
 	case !r.allows(resource, name, request):
 		w.WriteHeader(http.StatusForbidden)
 	case name != "":

@@ -5,9 +5,10 @@
 // the opened slots is enqueued, and drops the requests for objects in other slots. The handler of the
 // builder's For goes first, and usually enqueues every object.
 //
-// In two cases the library enqueues the objects itself, without the predicates. In the first, the controller
-// has no watch of the kind, and gets its events only from sources that the program implements, whose filters
-// the library cannot see. In the second, the controller does not use controller-runtime's priority queue.
+// The library enqueues the objects itself, without predicates, if the controller has no watch of the kind. Its events then come
+// from sources that the program implements, whose filters the library cannot see.
+//
+// Last come the requests that have waited in the controller's gate.
 
 package shardmanager
 
@@ -30,12 +31,36 @@ import (
 	"weir.dev/controllers/sharding"
 )
 
-// takeOver repeats the first list of one watch after the other, until every object is enqueued. For usually suffices.
 func (s *opened) takeOver(ctx context.Context, slots sharding.Slots) error {
 	// The workers start when the controller has all its handlers.
 	if err := s.awaitWorkers(ctx); err != nil || ctx.Err() != nil {
 		return err
 	}
+	if err := s.enqueueObjects(ctx, slots); err != nil {
+		return err
+	}
+	s.enqueueWaiting(slots)
+	return nil
+}
+
+// enqueueWaiting puts names without a cached object last. Most belong to other members, which takes a request to find out.
+func (s *opened) enqueueWaiting(slots sharding.Slots) {
+	gate := s.gate.Load()
+	if gate == nil {
+		return
+	}
+	isOpened := func(o metav1.Object) bool { return slots.Has(sharding.SlotOf(o.GetUID())) }
+	for _, request := range gate.waiting.all() {
+		if cached := s.group.cached(s.kind, request.NamespacedName); slices.ContainsFunc(cached, isOpened) {
+			s.enqueue(request, handler.LowPriority)
+		} else if len(cached) == 0 && isOpened(gate.standIn(request)) {
+			s.enqueue(request, handler.LowPriority-1)
+		}
+	}
+}
+
+// enqueueObjects repeats the first list of one watch after the other, until every object is enqueued. For usually suffices.
+func (s *opened) enqueueObjects(ctx context.Context, slots sharding.Slots) error {
 	pending := map[client.ObjectKey]bool{}
 	for _, o := range s.group.objects(s.kind) {
 		if slots.Has(sharding.SlotOf(o.GetUID())) {

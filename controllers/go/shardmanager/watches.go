@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	toolscache "k8s.io/client-go/tools/cache"
 	"sigs.k8s.io/controller-runtime/pkg/cache"
@@ -83,39 +84,90 @@ func (i routedInformer) AddEventHandlerWithOptions(events toolscache.ResourceEve
 	events = serialHandler{events, h.mu}
 	// A controller starts its sources all at once, so its queue may not be known yet. The group reports a missing source.
 	_ = i.cache.group.awaitSources(context.Background())
-	addSharded := func(s *opened) (registration, error) { return i.addSharded(s, h, events, options) }
 	s := i.cache.group.bind(unboundHandler{h, func(late *opened) (err error) {
 		if i.kind == nil {
 			i.cache.group.need(i.form.gvk.GroupKind())
 		} else {
-			_, err = addSharded(late)
+			_, err = i.addSharded(late, h, events, options)
 		}
 		return err
 	}})
 	if i.kind == nil {
 		if s != nil {
 			i.cache.group.need(i.form.gvk.GroupKind())
+			if s.staysInSlot(h, i.form) && s.isPlainOwns(h) {
+				events = ownObjects{tombstoneHandler{events, i.cache, nil}, s, h}
+			}
 		}
 		return i.Informer.AddEventHandlerWithOptions(events, options)
 	}
 
 	var inWhole registration
-	addToWhole := func(_ cache.Cache, whole cache.Informer) (err error) {
-		inWhole, err = whole.AddEventHandlerWithOptions(events, options)
-		return err
+	addToWhole := func(events toolscache.ResourceEventHandler) error {
+		return i.cache.whole.prepare(i.form, func(_ cache.Cache, whole cache.Informer) (err error) {
+			inWhole, err = whole.AddEventHandlerWithOptions(events, options)
+			return err
+		})
 	}
 	if s == nil {
 		if _, err := i.cache.useWhole(context.Background(), i.form, "a controller that is not sharded watches it"); err != nil {
 			return nil, err
 		}
-		err := i.cache.whole.prepare(i.form, addToWhole)
+		err := addToWhole(events)
 		return inWhole, err
 	}
-	// A reconcile may read either cache, and must run again when the slower one has changed.
-	if err := i.cache.whole.prepare(i.form, addToWhole); err != nil {
+	inPart, err := i.addSharded(s, h, events, options)
+	if err != nil {
 		return nil, err
 	}
-	return addSharded(s)
+	// A reconcile may read either cache, and must run again when the slower one has changed.
+	return inPart, addToWhole(ownObjects{events, s, h})
+}
+
+// ownObjects stands between an informer of all objects and the handler of a For or an Owns, and drops the events that concern
+// other members. Their requests would each cost a get, and a deleted object would be cleaned up in two members.
+type ownObjects struct {
+	next    toolscache.ResourceEventHandler
+	source  *opened
+	handler controllerHandler
+}
+
+func (h ownObjects) OnAdd(item any, isInInitialList bool) {
+	if h.isNeeded(item) {
+		h.next.OnAdd(item, isInInitialList)
+	}
+}
+
+func (h ownObjects) OnUpdate(old, item any) {
+	if h.isNeeded(old) || h.isNeeded(item) {
+		h.next.OnUpdate(old, item)
+	}
+}
+
+func (h ownObjects) OnDelete(item any) {
+	if h.isNeeded(item) {
+		h.next.OnDelete(item)
+	}
+}
+
+// isNeeded is true for every event of any other handler.
+func (h ownObjects) isNeeded(item any) bool {
+	s := h.source
+	o := objectOf(item)
+	switch {
+	case o == nil:
+		return true
+	case s.isFor(h.handler):
+		return s.group.isOpen(o.GetUID())
+	case !s.isPlainOwns(h.handler):
+		return true
+	}
+	owner := metav1.GetControllerOfNoCopy(o)
+	if owner == nil {
+		return false
+	}
+	// The cached object may be the owner's successor.
+	return s.group.isOpen(owner.UID) || len(s.group.cached(s.kind, client.ObjectKey{Namespace: o.GetNamespace(), Name: owner.Name})) > 0
 }
 
 // addSharded adds the handler of a sharded controller to this member's part, and starts the whole cache if it needs more.
@@ -145,8 +197,8 @@ func (i routedInformer) coverOtherOwners() (err error) {
 
 // staysInSlot is true if the handler enqueues only objects in the slot of the event's object. Call it once for a handler.
 func (s *opened) staysInSlot(h controllerHandler, f form) bool {
-	if h.kind.key == sharding.Primary {
-		return h.kind == s.kind && h.enqueuesObject()
+	if h.kind != nil && h.kind.key == sharding.Primary {
+		return s.isFor(h)
 	} else if isLikeOwns := h.enqueuesOwner(); !isLikeOwns || s.owns == nil {
 		return isLikeOwns
 	}
@@ -163,7 +215,7 @@ func (s *opened) isPlainOwns(h controllerHandler) bool {
 	s.handlersMu.RLock()
 	defer s.handlersMu.RUnlock()
 	remaining, isOwned := s.owns[h.informer.form]
-	return isOwned && remaining >= 0 && h.enqueuesOwner()
+	return isOwned && remaining >= 0 && h.enqueuesOwner() && (h.kind == nil || h.kind.key == sharding.Owned)
 }
 
 // unboundHandler belongs to no sharded controller yet. Nothing announces a controller that shares both its gate and its

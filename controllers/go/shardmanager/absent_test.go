@@ -1,0 +1,198 @@
+// Checks that no request is dropped for good: not for a missing name, and not for an object that was created again.
+
+package shardmanager
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/types"
+	"sigs.k8s.io/controller-runtime/pkg/cache"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+	"sigs.k8s.io/controller-runtime/pkg/event"
+	"sigs.k8s.io/controller-runtime/pkg/handler"
+	"sigs.k8s.io/controller-runtime/pkg/manager"
+	"sigs.k8s.io/controller-runtime/pkg/predicate"
+	"sigs.k8s.io/controller-runtime/pkg/reconcile"
+
+	"weir.dev/controllers/sharding"
+)
+
+// nameIn returns a name whose own hash has the slot.
+func nameIn(slot uint8) string {
+	for i := 0; ; i++ {
+		if name := fmt.Sprint(i, "-name"); sharding.SlotOf(types.UID(key(name).String())) == slot {
+			return name
+		}
+	}
+}
+
+var byName = &handler.EnqueueRequestForObject{}
+
+func TestOwnerOfANamesSlotReconcilesItIfItHasNoObject(t *testing.T) {
+	r := twoPods(t, manager.Options{})
+	early, later, elsewhere, existing := nameIn(ours), nameIn(ours+1), nameIn(theirs), nameIn(ours+2)
+	r.put("Pod", existing, theirs)
+	// These requests come before any slot is open.
+	for _, name := range []string{existing, elsewhere, early} {
+		r.put("ConfigMap", name, ours)
+	}
+	r.complete(r.pods().Watches(&corev1.ConfigMap{}, byName), r.cleaner(succeeds))
+	r.start()
+	r.awaitSeen("gone", early)
+	r.label("ConfigMap", existing, "changed")
+	r.label("ConfigMap", elsewhere, "changed")
+	r.put("ConfigMap", later, ours)
+	r.awaitSeen("gone", later)
+	if called := slices.Concat(r.recorded("gone"), r.recorded("found")); slices.Contains(called, elsewhere) || slices.Contains(called, existing) {
+		t.Errorf("the reconciler got %v", called)
+	}
+	r.expectNone("conflict")
+	r.otherLeaves()
+	r.awaitSeen("gone", elsewhere)
+}
+
+func TestRequestThatPredicatesWouldNotRepeatWaitsForItsSlot(t *testing.T) {
+	r := twoPods(t, manager.Options{})
+	onlyUpdates := predicate.Funcs{CreateFunc: func(event.CreateEvent) bool { return false }}
+	r.complete(r.pods().Watches(&corev1.ConfigMap{}, byName).WithEventFilter(onlyUpdates), r.recorder(""))
+	r.put("ConfigMap", "theirs", ours)
+	r.put("ConfigMap", "ours", ours)
+	r.start()
+	r.await("open slots", func() bool { return r.group.Member().Status().Open > 0 })
+	r.label("ConfigMap", "theirs", "changed")
+	r.label("ConfigMap", "ours", "changed")
+	r.awaitSeen("", "ours")
+	r.otherLeaves()
+	r.awaitSeen("", "theirs")
+}
+
+func TestWaitingRequestsAreBounded(t *testing.T) {
+	var waiting waitingRequests
+	request := func(i int) reconcile.Request { return reconcile.Request{NamespacedName: key(strconv.Itoa(i))} }
+	for i := range 2*waitingGeneration + 1 {
+		waiting.add(request(i))
+	}
+	waiting.remove(request(waitingGeneration))
+	if all := waiting.all(); len(all) != waitingGeneration || slices.Contains(all, request(0)) {
+		t.Errorf("%d requests wait", len(all))
+	}
+}
+
+func TestObjectThatLeavesTheSelectorIsReconciledAsMissing(t *testing.T) {
+	selector, err := labels.Parse("!ignored")
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := twoPods(t, manager.Options{Cache: cache.Options{DefaultLabelSelector: selector}})
+	r.complete(r.pods(), r.cleaner(succeeds))
+	r.start()
+	r.awaitSeen("found", "ours")
+	r.label("Pod", "ours", "ignored")
+	r.awaitSeen("gone", "ours")
+}
+
+func TestWholeCachesDoNotCleanUpAnotherMembersObject(t *testing.T) {
+	r := twoPods(t, manager.Options{})
+	name := nameIn(ours)
+	owner := r.put("Pod", name, theirs)
+	own := r.put("Pod", "last", ours)
+	for _, kind := range []string{"Secret", "ConfigMap"} {
+		r.put(kind, name, ours, owner)
+		r.put(kind, "last-"+kind, ours, own)
+	}
+	r.complete(r.pods().Owns(secret).Owns(&corev1.ConfigMap{}).WithEventFilter(r.recordEvents()), r.cleaner(succeeds))
+	r.start()
+	r.awaitSeen("found", "last")
+	r.listed(t.Context(), &corev1.PodList{})
+	r.listed(t.Context(), &corev1.SecretList{})
+	for kind, last := range map[string]string{"Pod": "last", "Secret": "last-Secret", "ConfigMap": "last-ConfigMap"} {
+		r.remove(kind, name)
+		r.remove(kind, last)
+	}
+	// Each of the five informers has come to its last event.
+	r.await("five deletions", func() bool { return len(r.recorded("deleted")) >= 5 })
+	r.awaitSeen("gone", "last")
+	if seen := slices.Concat(r.recorded("deleted"), r.recorded("gone")); slices.Contains(seen, name) {
+		t.Errorf("the member has cleaned up %v", seen)
+	}
+}
+
+func TestObjectThatIsCreatedAgainWaitsForItsPredecessorsChild(t *testing.T) {
+	t.Parallel()
+	child := func() *corev1.Secret {
+		return &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "ops", Name: "theirs"}}
+	}
+	get := func(ctx context.Context, r *rig) { _ = r.manager.GetClient().Get(ctx, key("theirs"), child()) }
+	list := func(ctx context.Context, r *rig) { r.listed(ctx, &corev1.SecretList{}) }
+	uncached := manager.Options{Client: client.Options{Cache: &client.CacheOptions{DisableFor: []client.Object{secret}}}}
+	for name, c := range map[string]struct {
+		options manager.Options
+		meet    func(context.Context, *rig)
+	}{
+		"Get":              {meet: get},
+		"Get of the cache": {meet: func(ctx context.Context, r *rig) { _ = r.manager.GetCache().Get(ctx, key("theirs"), child()) }},
+		"uncached Get":     {uncached, get},
+		"uncached List":    {uncached, list},
+		"Create":           {meet: func(ctx context.Context, r *rig) { _ = r.manager.GetClient().Create(ctx, child()) }},
+		"Patch": {meet: func(ctx context.Context, r *rig) {
+			_ = r.manager.GetClient().Patch(ctx, child(), client.RawPatch(types.MergePatchType, []byte("{}")))
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := twoPods(t, c.options)
+			r.put("Pod", "theirs", ours)
+			r.edit("Pod", "theirs", func(o *metav1.PartialObjectMetadata) { o.CreationTimestamp = metav1.Now() })
+			var isGone atomic.Bool
+			r.complete(r.pods().Owns(secret), r.recorder("", func(ctx context.Context, request reconcile.Request) {
+				r.record(fmt.Sprint("gone=", isGone.Load()), request.Name)
+				c.meet(ctx, r)
+			}))
+			r.start()
+			// The events of the start cause at most three calls.
+			r.await("repeated calls", func() bool {
+				return len(slices.DeleteFunc(r.recorded(""), func(name string) bool { return name != "theirs" })) > 3
+			})
+			isGone.Store(true)
+			r.remove("Secret", "theirs")
+			r.awaitSeen("gone=true", "theirs")
+		})
+	}
+}
+
+func TestOnlyAPredecessorsChildChangesTheResult(t *testing.T) {
+	object := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "ops", Name: "a", UID: "new"}}
+	terminal := reconcile.TerminalError(errors.New("owned by another"))
+	for _, c := range []struct {
+		namespace, kind, name string
+		uid                   types.UID
+		returned, want        time.Duration
+	}{
+		{"ops", "Pod", "a", "old", 0, maxRepeatDelay},
+		{"ops", "Pod", "a", "old", time.Hour, maxRepeatDelay},
+		{"ops", "Pod", "a", "old", time.Second, time.Second},
+		{"ops", "Pod", "a", "new", 0, 0},
+		{"ops", "Pod", "b", "old", 0, 0},
+		{"ops", "Service", "a", "old", 0, 0},
+		{"other", "Pod", "a", "old", 0, 0},
+	} {
+		admitted := &admission{kind: &kind{gvk: corev1.SchemeGroupVersion.WithKind("Pod")}, object: object}
+		owner := metav1.OwnerReference{APIVersion: "v1", Kind: c.kind, Name: c.name, UID: c.uid, Controller: new(true)}
+		admitted.meet(&metav1.ObjectMeta{Namespace: c.namespace, OwnerReferences: []metav1.OwnerReference{owner}})
+		if result, err := admitted.repeatIfNeeded(reconcile.Result{RequeueAfter: c.returned}, nil); result.RequeueAfter != c.want || err != nil {
+			t.Errorf("%+v: got %+v, %v", c, result, err)
+		}
+		if _, err := admitted.repeatIfNeeded(reconcile.Result{}, terminal); err == nil || errors.Is(err, terminal) != (c.want == 0) {
+			t.Errorf("%+v: a terminal error has become %v", c, err)
+		}
+	}
+}
