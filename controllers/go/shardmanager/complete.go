@@ -23,9 +23,14 @@ import (
 // It gives the controller [Group.Opened] and [Group.Gate], has it run in every replica even if the manager elects a leader,
 // and adds the group to the manager. Before the manager starts it also adds the readiness check [Group.Ready]. A running
 // manager takes no more checks, so a program that builds its controllers late adds that one itself, before the start.
+//
+// It refuses a raw source that is not an informer's, unless the group has [SourcesInEveryReplica].
 func (g *Group) Complete(mgr manager.Manager, b *builder.Builder, primary client.Object, reconciler reconcile.Reconciler) error {
 	k, err := g.checkComplete(mgr, primary, reconciler)
 	if err != nil {
+		return err
+	}
+	if err := g.checkRawSources(b); err != nil {
 		return err
 	}
 	source := g.newSource(primary)

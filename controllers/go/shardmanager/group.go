@@ -57,6 +57,8 @@ type Group struct {
 	denialLimit  time.Duration
 	logger       klog.Logger
 	electsLeader bool
+	// hasSourcesEverywhere is set by [SourcesInEveryReplica].
+	hasSourcesEverywhere bool
 	// election is set with the cache. The manager may not use it.
 	election  *election.Lock
 	readyOnce sync.Once

@@ -80,6 +80,7 @@ func TestMemberThatCannotWorkNeverJoins(t *testing.T) {
 		}},
 		{"a second controller does not sync", "", "caches to sync", func(r *rig) {
 			r.complete(r.pods(), r.recorder(""))
+			SourcesInEveryReplica()(r.group)
 			r.complete(r.pods().WatchesRawSource(unsynced{}).WithOptions(brief), r.recorder(""))
 		}},
 		{"no list", "list secrets", "grant get, list and watch", func(r *rig) { r.complete(r.pods().Owns(secret), r.recorder("")) }},
