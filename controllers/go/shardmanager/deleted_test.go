@@ -117,7 +117,10 @@ func TestCleanUpEndsWhenItsSlotCloses(t *testing.T) {
 	r.await("the retries to end", hasEnded.Load)
 }
 
-// deletion is a member that has a tombstone for the Pod "ours", and no request for it.
+// deletedName has its own slot in the other member, so that only a tombstone admits it.
+var deletedName = nameIn(theirs)
+
+// deletion is a member that has a tombstone for the Pod deletedName, and no request for it.
 type deletion struct {
 	*rig
 	kind  *kind
@@ -126,13 +129,14 @@ type deletion struct {
 
 func newDeletion(t *testing.T) deletion {
 	r := twoPods(t, manager.Options{})
+	r.put("Pod", deletedName, ours)
 	d := deletion{r, r.group.kindOf(pod), clocktesting.NewFakeClock(time.Now())}
 	d.kind.tombstones = newTombstones(d.clock)
 	r.complete(r.pods().WithEventFilter(predicate.NewPredicateFuncs(func(client.Object) bool { return false })), r.recorder(""))
 	r.start()
 	r.await("open slots", func() bool { return r.group.Member().Status().Open > 0 })
-	r.remove("Pod", "ours")
-	r.await("the tombstone", func() bool { return d.kind.tombstone(key("ours")) != nil })
+	r.remove("Pod", deletedName)
+	r.await("the tombstone", func() bool { return d.kind.tombstone(key(deletedName)) != nil })
 	return d
 }
 
@@ -144,7 +148,7 @@ func (d deletion) reconcile(result reconcile.Result, steps ...func()) (isCalled 
 			step()
 		}
 		return result, nil
-	})).Reconcile(d.t.Context(), reconcile.Request{NamespacedName: key("ours")})
+	})).Reconcile(d.t.Context(), reconcile.Request{NamespacedName: key(deletedName)})
 	return isCalled
 }
 
@@ -152,10 +156,10 @@ func TestDeletionOfASuccessorIsLeftToItsOwner(t *testing.T) {
 	d := newDeletion(t)
 	// A second controller finds the successor while the first cleans up.
 	d.reconcile(reconcile.Result{}, func() {
-		d.put("Pod", "ours", theirs)
+		d.put("Pod", deletedName, theirs)
 		d.reconcile(reconcile.Result{})
 	})
-	d.remove("Pod", "ours")
+	d.remove("Pod", deletedName)
 	if d.reconcile(reconcile.Result{}) {
 		t.Error("the member cleaned up beside the successor's owner")
 	}
@@ -175,7 +179,7 @@ func TestTombstoneOutlastsTheLongestRequeue(t *testing.T) {
 	d := newDeletion(t)
 	d.reconcile(reconcile.Result{RequeueAfter: 30 * time.Minute})
 	d.reconcile(reconcile.Result{})
-	d.group.bury(d.kind, key("ours"), d.kind.tombstone(key("ours")).UID)
+	d.group.bury(d.kind, key(deletedName), d.kind.tombstone(key(deletedName)).UID)
 	if d.clock.Step(30 * time.Minute); !d.reconcile(reconcile.Result{}) {
 		t.Error("another controller's call, or an event, has cut the tombstone's life")
 	}
