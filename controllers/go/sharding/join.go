@@ -101,22 +101,32 @@ func memberName(host string) string {
 func (m *Member) checkSetUp(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	found, err := m.leases.Get(ctx, m.group, metav1.GetOptions{})
-	if err == nil {
-		if _, err := parseLease(found.ObjectMeta); err != nil {
-			return m.unusable(err)
-		}
-	} else if !apierrors.IsNotFound(err) {
-		return m.setUpError("get", err)
+	if err := m.checkLease(ctx); err != nil {
+		return err
 	}
 	dryRun := []string{metav1.DryRunAll}
 	if _, err := m.leases.Create(ctx, m.newLease(), metav1.CreateOptions{DryRun: dryRun}); err != nil && !apierrors.IsAlreadyExists(err) {
 		return m.setUpError("create", err)
 	}
-	_, err = m.leases.Patch(ctx, m.group, types.JSONPatchType, []byte("[]"), metav1.PatchOptions{DryRun: dryRun})
+	_, err := m.leases.Patch(ctx, m.group, types.JSONPatchType, []byte("[]"), metav1.PatchOptions{DryRun: dryRun})
 	if err != nil && !apierrors.IsNotFound(err) {
 		return m.setUpError("patch", err)
 	}
+	return nil
+}
+
+// checkLease also begins the wait for the join.
+func (m *Member) checkLease(ctx context.Context) error {
+	read := &lease{}
+	found, err := m.leases.Get(ctx, m.group, metav1.GetOptions{})
+	if err == nil {
+		if read, err = parseLease(found.ObjectMeta); err != nil {
+			return m.unusable(err)
+		}
+	} else if !apierrors.IsNotFound(err) {
+		return m.setUpError("get", err)
+	}
+	m.joinWait.observe(read, m.state.times, m.now())
 	return nil
 }
 

@@ -22,6 +22,7 @@ type Member struct {
 	exit      func(reason string)
 	hasRun    atomic.Bool
 	dropped   atomic.Uint64
+	joinWait  joinWait
 
 	mu      sync.Mutex
 	state   state
@@ -34,6 +35,8 @@ type Member struct {
 	table   members // as last read
 	// isReady outlasts a membership that the member has lost.
 	isReady bool
+	// hasEnded is set when Run returns.
+	hasEnded bool
 	// work is cancelled, and replaced, when the running reconciles must end.
 	work       context.Context
 	cancelWork context.CancelFunc
@@ -88,7 +91,7 @@ func (m *Member) Name() string {
 // Status describes a member and its group.
 type Status struct {
 	// Joined is true from when the member has joined until it has left, or has given up because a cache failed. It is also
-	// true while the member joins again after an outage, or waits for an unsharded leader. Use it for readiness.
+	// true while the member joins again after an outage, or waits for an unsharded leader. For readiness see [Member.Ready].
 	Joined bool
 	// Free counts the slots that no member of the group holds.
 	Free int

@@ -46,6 +46,7 @@ func (m *Member) Run(ctx context.Context) error {
 	m.mu.Lock()
 	m.lifetime = ctx
 	m.mu.Unlock()
+	defer m.markEnded()
 	if err := m.checkRights(ctx); err != nil {
 		return err
 	}
@@ -85,9 +86,13 @@ func (m *Member) Run(ctx context.Context) error {
 func (l *loop) end() {
 	l.overdue.Stop()
 	l.deadline.Stop()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.isReady = false
+}
+
+func (m *Member) markEnded() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.isReady = false
+	m.hasEnded = true
 }
 
 func (l *loop) step(ctx context.Context, isShuttingDown bool) error {

@@ -98,8 +98,13 @@ type completed struct{ source *opened }
 func (completed) NeedLeaderElection() bool { return false }
 
 func (c completed) Start(ctx context.Context) error {
-	if c.source.group.hasRun.Swap(true) {
-		return c.source.check(ctx)
+	g := c.source.group
+	if !g.hasRun.Swap(true) {
+		return g.run(ctx)
 	}
-	return c.source.group.run(ctx)
+	err := c.source.check(ctx)
+	if err != nil {
+		g.fail(err)
+	}
+	return err
 }

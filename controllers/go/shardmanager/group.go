@@ -48,7 +48,7 @@ type Group struct {
 	// stopping ends when the member begins to leave.
 	stopping context.Context
 	stop     context.CancelFunc
-	// failed ends, with the cause, when a sharded controller can no longer work.
+	// failed ends, with the cause, when the group or a sharded controller can no longer work.
 	failed context.Context
 	fail   context.CancelCauseFunc
 	// needed has the schema.GroupKind of each undeclared kind that a sharded controller watches or reads.
@@ -166,15 +166,15 @@ func declaredBothWays(kind string) error {
 // Member returns the group's member, for its name and status.
 func (g *Group) Member() *sharding.Member { return g.member }
 
-// Ready is a check for the manager's AddReadyzCheck. It passes once the member has joined the group or waits for an
-// unsharded leader, and for as long as it works, also through an outage. [Group.Complete] adds it, unless the manager runs.
-func (g *Group) Ready(*http.Request) error {
+// Ready is a check for the manager's AddReadyzCheck; see [sharding.Member.Ready]. It also fails once a sharded controller or
+// the group has stopped. [Group.Complete] adds it, unless the manager runs.
+func (g *Group) Ready(request *http.Request) error {
 	if err := context.Cause(g.failed); err != nil {
 		return err
-	} else if !g.member.Status().Joined {
-		return errors.New("not a member of the group, whose sharded controllers and caches must run first")
+	} else if request == nil {
+		return g.member.Ready(context.Background())
 	}
-	return nil
+	return g.member.Ready(request.Context())
 }
 
 // Options returns the manager's options with a cache that shards the declared kinds. Cache.NewInformer, if set, still

@@ -123,7 +123,11 @@ func TestStartNamesTheMissingStep(t *testing.T) {
 			t.Fatal(err)
 		}
 		setUp(g)
+		if err := g.Ready(nil); err != nil {
+			t.Errorf("a lone replica is not ready before its start: %v", err)
+		}
 		expectRemedy(t, g.Start(t.Context()), remedy)
+		expectRemedy(t, g.Ready(nil), remedy)
 	}
 	expectRemedy(t, newGroup(t).Opened(pod).(*opened).WaitForSync(t.Context()), "call mgr.Add(group)")
 }
@@ -145,7 +149,6 @@ func TestGateDropsRequestsOutsideOpenSlots(t *testing.T) {
 			t.Errorf("%s: %v, %v", name, result, err)
 		}
 	}
-	expectRemedy(t, g.Ready(nil), "not a member")
 }
 
 func TestMetricsShowTheStatus(t *testing.T) {

@@ -7,6 +7,7 @@
 package shardmanager
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,8 +36,9 @@ func (g *Group) Start(ctx context.Context) error {
 	return g.run(ctx)
 }
 
-func (g *Group) run(ctx context.Context) error {
+func (g *Group) run(ctx context.Context) (err error) {
 	close(g.started)
+	defer func() { g.fail(cmp.Or(err, errors.New("sharding: the group has stopped"))) }()
 	if err := g.checkControllers(); err != nil {
 		return err
 	}
