@@ -2,12 +2,11 @@
 
 use std::collections::HashMap;
 use std::fmt::Debug;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::{Arc, Weak};
-use std::task::{Context, Poll};
 
 use backon::{BackoffBuilder, ExponentialBuilder};
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::{StreamExt, stream};
 use kube::{Api, Resource};
 use kube_runtime::reflector::store::Writer;
 use kube_runtime::reflector::{ObjectRef, Store};
@@ -21,6 +20,7 @@ use crate::health::{self, Polls, status_code};
 use crate::ownership::{CacheId, Ownership, Target};
 use crate::selector::{Selecting, is_refusal};
 use crate::slots::{Slots, slot_of};
+use crate::triggers::Triggers;
 
 /// Triggers that the controller has not taken yet. They share their objects with the store. With more, the cache waits.
 const TRIGGER_BUFFER: usize = 1024;
@@ -54,29 +54,8 @@ impl Key {
     }
 }
 
-/// The objects that call for a reconcile, for `Controller::for_stream` or `Controller::owns_stream`.
-///
-/// Poll it or drop it: the member leaves with an error if triggers stay unread for two minutes. It yields no errors,
-/// because the cache logs them and retries. It ends when [`Member::run`](crate::Member::run) returns.
-///
-/// Do not pass the triggers of a primary kind through `predicate_filter`. That would drop the unchanged objects of a
-/// slot that returns to this member, and with them changes of their children.
-#[derive(Debug)]
-pub struct Triggers<K> {
-    receiver: mpsc::Receiver<Arc<K>>,
-    polls: Arc<Polls>,
-}
-
-impl<K: Clone> Stream for Triggers<K> {
-    type Item = Result<K, watcher::Error>;
-
-    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.polls.record();
-        self.get_mut()
-            .receiver
-            .poll_recv(context)
-            .map(|next| next.map(|object| Ok(Arc::unwrap_or_clone(object))))
-    }
+pub(crate) fn qualified_kind<K: Resource<DynamicType = ()>>() -> String {
+    format!("{}.{}", K::kind(&()), K::group(&())).trim_end_matches('.').to_owned()
 }
 
 pub(crate) struct Cache<K: Resource<DynamicType = ()> + Clone + 'static> {
@@ -111,6 +90,10 @@ where
         config.initial_list_strategy = InitialListStrategy::ListWatch;
         let primary_version = (key == Key::Primary).then(|| K::api_version(&()).into_owned());
         let id = ownership.add_cache(K::kind(&()).into_owned(), primary_version);
+        if key == Key::Owned {
+            ownership.children.declare(qualified_kind::<K>());
+        }
+        let openings = Arc::clone(&ownership.openings);
         let changed = ownership.subscribe();
         let writer = Writer::<K>::new(());
         let store = writer.as_reader();
@@ -130,7 +113,7 @@ where
             failing_since: None,
             has_reported_owner: false,
         };
-        (cache, Triggers { receiver, polls })
+        (cache, Triggers { receiver, polls, key, openings })
     }
 
     pub(crate) async fn run(mut self) {
@@ -285,6 +268,7 @@ where
         }
         self.writer.apply_watcher_event(&if exists { Event::Apply(object) } else { Event::Delete(object) });
         let new = self.store.get(&reference);
+        self.count_child(old.as_deref(), new.as_deref());
         self.trigger(old, new, self.ownership.open_slots()).await;
     }
 
@@ -293,19 +277,31 @@ where
         let entry = |object: Arc<K>| (ObjectRef::from_obj(&*object), object);
         let mut before: HashMap<_, _> = self.store.state().into_iter().map(entry).collect();
         self.writer.apply_watcher_event(&Event::InitDone);
-        let open = self.ownership.open_slots();
-        self.ownership.confirm(self.id, target);
+        let mut changes = Vec::new();
         for new in self.store.state() {
             let old = before.remove(&ObjectRef::from_obj(&*new));
             let is_unchanged = old.as_ref().is_some_and(|old| {
                 old.meta().uid == new.meta().uid && old.meta().resource_version == new.meta().resource_version
             });
             if !is_unchanged {
-                self.trigger(old, Some(new), open).await;
+                changes.push((old, Some(new)));
             }
         }
-        for old in before.into_values() {
-            self.trigger(Some(old), None, open).await;
+        changes.extend(before.into_values().map(|old| (Some(old), None)));
+        for (old, new) in &changes {
+            self.count_child(old.as_deref(), new.as_deref());
+        }
+        let open = self.ownership.open_slots();
+        self.ownership.confirm(self.id, target);
+        for (old, new) in changes {
+            self.trigger(old, new, open).await;
+        }
+    }
+
+    fn count_child(&self, old: Option<&K>, new: Option<&K>) {
+        if self.key == Key::Owned {
+            let owner = |child| self.key.uid::<K>(child);
+            self.ownership.children.change(&qualified_kind::<K>(), old.map(owner), new.map(owner));
         }
     }
 

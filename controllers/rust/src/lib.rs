@@ -32,6 +32,7 @@
 //! ```
 
 mod cache;
+mod children;
 mod controller;
 mod decide;
 mod error;
@@ -44,9 +45,10 @@ mod slots;
 mod table;
 #[cfg(test)]
 mod tests;
+mod triggers;
 
-pub use cache::Triggers;
 pub use error::Error;
 pub use member::{Member, Options, join, join_with};
 pub use ownership::Status;
 pub use slots::slot_of;
+pub use triggers::Triggers;

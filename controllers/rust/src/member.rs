@@ -5,9 +5,11 @@ use std::collections::HashMap;
 use std::fmt::{self, Debug};
 use std::pin::pin;
 use std::sync::{Arc, Weak};
+use std::time::SystemTime;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, FusedFuture, try_join_all};
+use kube::api::ObjectMeta;
 use kube::{Api, Client, Config, Resource};
 use kube_runtime::controller::Action;
 use kube_runtime::reflector::{ObjectRef, Store};
@@ -16,13 +18,14 @@ use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
 
-use crate::cache::{Cache, Key, Triggers};
+use crate::cache::{Cache, Key, qualified_kind};
 use crate::decide::Times;
 use crate::error::Error;
 use crate::health::{Polls, check_access};
 use crate::lease::{Exit, LeaseApi, LeaseLoop, cancel_before_deadline, enforce_deadline, exit_process};
 use crate::ownership::{GateGuard, Ownership, Status};
 use crate::table::new_name;
+use crate::triggers::Triggers;
 
 /// Settings for tests. Members with different times can own one slot together.
 #[derive(Clone, Copy, Debug, Default)]
@@ -115,10 +118,6 @@ impl SetUp {
             |kind: &str| self.primaries_of(kind).filter(|primary| primary.polls.strong_count() > 0).count();
         self.gates.iter().find(|kind| self.gates_of(kind) > streams(kind))
     }
-}
-
-fn qualified_kind<K: Resource<DynamicType = ()>>() -> String {
-    format!("{}.{}", K::kind(&()), K::group(&())).trim_end_matches('.').to_owned()
 }
 
 fn untriggered(kind: &str) -> Error {
@@ -236,6 +235,10 @@ impl Member {
     /// Wraps a reconcile function for `Controller::run`. It is called only for objects in this member's open slots, and
     /// a slot does not move until its futures have ended. Other requests are dropped.
     ///
+    /// If an object controls no child of some owned kind, `Action::await_change` becomes a requeue after the object's
+    /// age, from a second to an hour. It may be waiting for a child of a deleted object of its name to go, whose events
+    /// reach another member.
+    ///
     /// If the member cannot renew, the futures are dropped. Work that a reconcile has spawned must stop with its future.
     ///
     /// The member leaves when the result is dropped, as it is when its controller ends or panics.
@@ -261,13 +264,21 @@ impl Member {
             let (Some(mut admitted), Some(current)) = (admitted, current) else {
                 return std::future::ready(Ok(Action::await_change())).boxed();
             };
+            let metadata = ObjectMeta {
+                uid: current.meta().uid.clone(),
+                creation_timestamp: current.meta().creation_timestamp.clone(),
+                ..ObjectMeta::default()
+            };
+            let ownership = Arc::clone(&guard.0);
             let running = reconcile(current, context);
             async move {
                 tokio::select! {
                     biased;
                     // The object is enqueued when its slot opens again.
                     () = admitted.cancelled() => Ok(Action::await_change()),
-                    result = running => result,
+                    result = running => {
+                        result.map(|action| ownership.children.repeat_if_lacking(&metadata, action, SystemTime::now()))
+                    }
                 }
             }
             .boxed()

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
+use crate::children::Children;
 use crate::decide::{Action, State, Times};
 use crate::error::Error;
 use crate::slots::{SLOT_COUNT, Slots};
@@ -65,6 +66,22 @@ struct Progress {
 #[derive(Clone, Copy)]
 pub(crate) struct CacheId(usize);
 
+/// Counts how often each slot has opened in this member.
+#[derive(Debug)]
+pub(crate) struct Openings([AtomicU64; SLOT_COUNT]);
+
+impl Openings {
+    pub(crate) fn count(&self, slot: u8) -> u64 {
+        self.0[usize::from(slot)].load(Ordering::Relaxed)
+    }
+
+    fn record(&self, opened: Slots) {
+        for slot in opened.iter() {
+            self.0[usize::from(slot)].fetch_add(1, Ordering::Relaxed);
+        }
+    }
+}
+
 struct Inner {
     state: State,
     open: Slots,
@@ -89,8 +106,8 @@ impl Inner {
         self.state.owned.minus(self.open).minus(self.state.draining)
     }
 
-    /// Opens the slots that every cache has listed since their claim.
-    fn open_synced(&mut self) {
+    /// Opens and returns the slots that every cache has listed since their claim.
+    fn open_synced(&mut self) -> Slots {
         let listed = self.caches.iter().map(|cache| cache.epoch).min().unwrap_or(self.epoch);
         let is_listed = |slot: &u8| self.claims[usize::from(*slot)].epoch <= listed;
         let opened: Slots = self.syncing().iter().filter(is_listed).collect();
@@ -98,6 +115,7 @@ impl Inner {
         for cache in &mut self.caches {
             cache.opened = cache.opened.union(opened);
         }
+        opened
     }
 
     /// Names a cache that has kept a slot syncing for too long, or has not listed since the slots changed.
@@ -114,6 +132,8 @@ impl Inner {
 /// The state that the Lease's loop, the caches and the gate share.
 pub(crate) struct Ownership {
     pub(crate) times: Times,
+    pub(crate) children: Children,
+    pub(crate) openings: Arc<Openings>,
     created: Instant,
     dropped: AtomicU64,
     inner: Mutex<Inner>,
@@ -184,6 +204,8 @@ impl Ownership {
         let changed = watch::Sender::new(());
         Self {
             times,
+            children: Children::default(),
+            openings: Arc::new(Openings([const { AtomicU64::new(0) }; SLOT_COUNT])),
             created: Instant::now(),
             dropped: AtomicU64::new(0),
             inner,
@@ -386,7 +408,7 @@ impl Ownership {
         let mut inner = self.inner.lock();
         inner.caches[cache.0].epoch = target.epoch;
         inner.caches[cache.0].failure = None;
-        inner.open_synced();
+        self.openings.record(inner.open_synced());
         self.changed.send_replace(());
     }
 

@@ -1,16 +1,18 @@
 //! Runs members against the apiserver in memory, with the real times on a paused clock.
 
 use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use futures_util::{FutureExt, StreamExt};
+use futures_util::{FutureExt, Stream, StreamExt};
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use kube::{Api, ResourceExt};
 use kube_runtime::controller::Action;
 use kube_runtime::reflector::Store;
-use kube_runtime::watcher::Config;
+use kube_runtime::watcher::{self, Config};
+use kube_runtime::{PredicateConfig, predicates};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
@@ -90,7 +92,9 @@ pub(super) async fn pass(seconds: u32) {
     tokio::time::sleep(Duration::from_secs_f64(f64::from(seconds) * SCALE)).await;
 }
 
-fn taken<K: ResourceExt + Clone>(triggers: &mut Triggers<K>) -> Vec<String> {
+fn taken<K: ResourceExt>(
+    triggers: &mut (impl Stream<Item = Result<K, watcher::Error>> + Unpin),
+) -> Vec<String> {
     let ready = std::iter::from_fn(|| triggers.next().now_or_never().flatten());
     let described = ready.flatten().map(|o| format!("{}@{}", o.name_any(), o.resource_version().unwrap()));
     let mut names: Vec<_> = described.collect();
@@ -134,6 +138,53 @@ async fn a_move_triggers_only_opened_and_changed_objects() {
     pass(2).await;
     assert_eq!([a.open(), b.open(), a.member.status().members], [256, 0, 1]);
     assert_eq!(taken(&mut a.changed_maps), ["moves@3"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_predicate_filter_passes_the_objects_of_a_slot_that_returns() {
+    let at_revision = |revision| {
+        let mut maps = vec![object("stays", 1, revision), object("returns", 200, 1)];
+        for map in &mut maps {
+            map["metadata"]["generation"] = json!(1);
+        }
+        maps
+    };
+    let server = with_maps(at_revision(2));
+    let a = Replica::start(&server).await;
+    let mut filtered =
+        pin!(a.changed_maps.predicate_filter(predicates::generation, PredicateConfig::default()));
+    pass(24).await;
+    assert_eq!(taken(&mut filtered), ["returns@1", "stays@2"]);
+
+    server.lock().objects.insert("configmaps", at_revision(3));
+    let mut b = Replica::start(&server).await;
+    pass(16).await;
+    b.leave().await.unwrap();
+    pass(2).await;
+    assert_eq!(taken(&mut filtered), ["returns@1"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_object_is_reconciled_again_while_only_its_predecessor_has_a_child() {
+    let server = with_maps(vec![object("o", 1, 1)]);
+    server.lock().objects.insert("secrets", vec![child_of(200, 2)]);
+    let a = Replica::start(&server).await;
+    pass(24).await;
+    let mut gate =
+        a.member.gate(|_: Arc<ConfigMap>, _: Arc<()>| async { Ok::<_, Infallible>(Action::await_change()) });
+    let mut is_repeated =
+        async || gate(a.maps.state().remove(0), Arc::new(())).await != Ok(Action::await_change());
+    assert!(is_repeated().await);
+
+    // Each change of the slots brings a list and a watch.
+    server.lock().objects.insert("secrets", vec![child_of(1, 3)]);
+    let mut b = Replica::start(&server).await;
+    pass(16).await;
+    assert!(!is_repeated().await);
+    server.lock().events.insert("secrets", vec![json!({ "type": "DELETED", "object": child_of(1, 51) })]);
+    b.leave().await.unwrap();
+    pass(2).await;
+    assert!(is_repeated().await);
 }
 
 #[tokio::test(start_paused = true)]
