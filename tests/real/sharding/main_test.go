@@ -108,7 +108,7 @@ func grantRights(ctx context.Context) error {
 	name := metav1.ObjectMeta{Name: memberUser}
 	role := &rbacv1.ClusterRole{ObjectMeta: name, Rules: append(documented.Rules, rbacv1.PolicyRule{
 		APIGroups: []string{"", "example.weir.dev"},
-		Resources: []string{"configmaps", "secrets", "events", "sites", "sites/status"},
+		Resources: []string{"configmaps", "secrets", "serviceaccounts", "limitranges", "events", "sites", "sites/status"},
 		Verbs:     []string{"*"},
 	}, rbacv1.PolicyRule{
 		APIGroups: []string{"coordination.k8s.io"}, Resources: []string{"leases"}, ResourceNames: []string{"leader"}, Verbs: []string{"get", "update"},

@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"sync"
 	"syscall"
 	"testing"
@@ -46,6 +47,7 @@ type member struct {
 	status     status
 	usage      *usage
 	reconciles []history.Reconcile
+	notes      []note
 	running    map[string]int // indexes into reconciles, by object name
 	held       string         // the object of the last blocked reconcile
 	stopped    time.Time      // when it was frozen or had exited
@@ -64,11 +66,18 @@ type usage struct {
 	OpenMetric              int // Go only
 }
 
+// note is an action of the twin test's operator.
+type note struct {
+	action, name, uid string
+	at                time.Time
+}
+
 // event is a line of a member's output.
 type event struct {
 	status
 	usage
 	Event        string
+	Action       string
 	At           int64
 	UID          string
 	Held, Failed bool
@@ -138,6 +147,8 @@ func (m *member) apply(e event) {
 		m.setStatus(e.status)
 	case "usage":
 		m.usage = &e.usage
+	case "note":
+		m.notes = append(m.notes, note{action: e.Action, name: e.Name, uid: e.UID, at: time.Unix(0, e.At)})
 	case "start":
 		m.running[e.Name] = len(m.reconciles)
 		m.reconciles = append(m.reconciles, history.Reconcile{Member: m.status.Name, Name: e.Name, UID: e.UID, Start: time.Unix(0, e.At)})
@@ -199,6 +210,12 @@ func (m *member) current() status {
 	m.mutex.Lock()
 	defer m.mutex.Unlock()
 	return m.status
+}
+
+func (m *member) noted() []note {
+	m.mutex.Lock()
+	defer m.mutex.Unlock()
+	return slices.Clone(m.notes)
 }
 
 func (m *member) isBlockedOn(name string) bool {

@@ -54,6 +54,8 @@ type proxy struct {
 type faults struct {
 	// childLists holds back lists of children until it is closed.
 	childLists chan struct{}
+	// converts holds back all requests for LimitRanges until it is closed.
+	converts chan struct{}
 	// lagsAt is the revision of a lagging watch cache: it answers lists at resourceVersion=0, and watches deliver nothing
 	// until caughtUp is closed.
 	lagsAt   string
@@ -140,6 +142,9 @@ func (p *proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	request := client.Request{Method: r.Method, Path: r.URL.RequestURI(), Body: body, Header: r.Header.Clone()}
 	request.Header.Del("Accept-Encoding")
 	resource := path.Base(r.URL.Path)
+	if p.faults.converts != nil && resource == "limitranges" {
+		block(r, p.faults.converts)
+	}
 	switch {
 	case strings.Contains(r.URL.Path, "/leases"):
 		p.serveLease(w, r, leaseRequest{request, time.Now()})
