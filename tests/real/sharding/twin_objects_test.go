@@ -146,6 +146,12 @@ func (w *twin) collectGarbage() {
 	}
 	for _, r := range replaced {
 		w.deleteChildOf(r, "serviceaccounts")
+	}
+	// ServiceAccounts are cached whole, so their events wake the successors. Those reconciles must not find the Secrets gone.
+	if w.release == "sharded" {
+		w.awaitPolls(w.live()[0], 2)
+	}
+	for _, r := range replaced {
 		w.deleteChildOf(r, children)
 		// Nothing else can take the name before this.
 		must(w.t, w.patch(children, r.name, `{"metadata":{"finalizers":null}}`))

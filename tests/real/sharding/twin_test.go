@@ -287,7 +287,7 @@ func (w *twin) checkCleanUps(mustBeComplete bool) {
 			isExplained = slices.ContainsFunc(w.removals, func(r removal) bool { return r.explains(n, w.round) })
 		}
 		if !isExplained {
-			w.t.Errorf("the %s twin has cleaned up an object that exists: %+v", w.release, n)
+			w.t.Errorf("the %s twin has cleaned up an object that exists: %s, %s %s", w.release, n.action, n.name, n.uid)
 		}
 	}
 }
