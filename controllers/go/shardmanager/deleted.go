@@ -101,7 +101,7 @@ func (c *shardedCache) liveUID(ctx context.Context, k *kind, key client.ObjectKe
 	return found.GetUID(), nil
 }
 
-// bury leaves a tombstone if the slot is open. Objects that move away leave the cache only after their slot has closed.
+// bury leaves a tombstone if the slot is open.
 func (g *Group) bury(k *kind, key client.ObjectKey, uid types.UID) {
 	if g.isOpen(uid) {
 		k.tombstones.add(key, uid)
