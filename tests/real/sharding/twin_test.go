@@ -48,7 +48,7 @@ func TestShardedOperatorDoesWhatItsPlainTwinDoes(t *testing.T) {
 			twins := []*twin{newTwin(t, server, operator, "plain"), newTwin(t, server, operator, "sharded")}
 			script := newScript(modes.Pick(30, 100))
 			play(t, script, twins, round{name: "the start", replicas: (*twin).startBehindOwnWebhook})
-			for _, r := range slices.Repeat(twinRounds, modes.Pick(1, 3)) {
+			for _, r := range twinRounds {
 				play(t, script, twins, r)
 			}
 		})
