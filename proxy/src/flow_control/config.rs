@@ -27,7 +27,7 @@ pub struct ClientLimits {
     /// The size in bytes at which a list counts as large. 500 objects of 8 KB stay below the default.
     pub large_list_bytes: u64,
     /// The number of a client's connections that are polled concurrently while other clients are active.
-    pub turns: usize,
+    pub time_slices: usize,
     /// The rate and burst of CPU time, in microseconds: a tenth of a core, with a burst for a list of about
     /// 50 MB. A client that exceeds it is not rejected but marked heavy, and yields to other clients.
     pub cpu_time: RateLimit,
@@ -88,7 +88,7 @@ impl Default for ClientLimits {
             rejections: RateLimit { per_second: 10, burst: 5_000 },
             list_bytes: RateLimit { per_second: 100 << 20, burst: 100 << 30 },
             large_list_bytes: 4 << 20,
-            turns: (cores() / 2).max(1),
+            time_slices: (cores() / 2).max(1),
             cpu_time: RateLimit { per_second: 100_000, burst: 100_000 },
             per_client: InFlightLimits {
                 lists: 4_000,

@@ -26,7 +26,7 @@ const LIMITS: ClientLimits = ClientLimits {
     rejections: RateLimit { per_second: 10, burst: 50 },
     list_bytes: RateLimit { per_second: 100, burst: 10_000 },
     large_list_bytes: 500,
-    turns: 1,
+    time_slices: 1,
     cpu_time: RateLimit { per_second: 1, burst: 1 },
     per_client: InFlightLimits {
         lists: 100,

@@ -119,7 +119,12 @@ impl CpuAccounting {
     fn scheduler(&self, key: u64) -> Option<Arc<ClientScheduler>> {
         let limits = self.limits.as_ref()?;
         let new = || {
-            Arc::new(ClientScheduler::new(key, limits.turns, limits.cpu_time, self.active_clients.clone()))
+            Arc::new(ClientScheduler::new(
+                key,
+                limits.time_slices,
+                limits.cpu_time,
+                self.active_clients.clone(),
+            ))
         };
         Some(self.schedulers.lock().get_or_insert(key, new).clone())
     }

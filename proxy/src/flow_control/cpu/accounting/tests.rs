@@ -37,10 +37,10 @@ fn request(token: &str, connection: &ConnectionClient) -> Parts {
     request.body(()).unwrap().into_parts().0
 }
 
-fn clients(turns: usize) -> ClientLimiter {
+fn clients(time_slices: usize) -> ClientLimiter {
     let micros = PLENTY.as_micros() as u64;
     let cpu_time = RateLimit { per_second: micros, burst: micros };
-    ClientLimiter::new(ClientLimits { turns, cpu_time, ..ClientLimits::default() })
+    ClientLimiter::new(ClientLimits { time_slices, cpu_time, ..ClientLimits::default() })
 }
 
 /// Simulates a successful request by the client with `token`.
