@@ -307,6 +307,7 @@ fn start_authorizer(
     process.metrics.with_registry(|registry| authorizer.register(registry));
     let rechecks = Rechecks::new(authorizer.clone(), arguments.recheck_rate).run();
     // Pods differ by name. Outside a pod, the variable is often unset.
+    #[expect(clippy::disallowed_methods, reason = "the process is configured here")]
     let name = format!("{}/{}", std::env::var("HOSTNAME").unwrap_or_default(), std::process::id());
     let rbac = RbacReader::new(upstream.clone(), authorizer.clone(), &name).run();
     process

@@ -129,7 +129,7 @@ impl Host {
             lifecycle,
             slots,
             bounds,
-            policy: policy,
+            policy,
             idle_timeout: idle,
             follow_timeouts: limits,
             follow_metrics: metrics.follow,

@@ -269,7 +269,7 @@ impl<H: MemoryHolder> MemoryLimiter<H> {
     /// Abandons those candidates that have no room, the least wanted first, until `wanted` bytes are freed. Returns the bytes freed.
     fn abandon(&self, is_candidate: fn(&Footprint) -> bool, wanted: usize) -> usize {
         let mut ranking = self.ranking.lock();
-        let mut mirrors = ranking.to_abandon(self.holder.footprints(), wanted, self.limit);
+        let mut mirrors = ranking.choose_abandoned(self.holder.footprints(), wanted, self.limit);
         mirrors.retain(is_candidate);
         mirrors.reverse();
         free_until(wanted, mirrors, |mirror| {

@@ -133,7 +133,7 @@ impl ExpectedState {
     }
 
     /// Whether there are no objects.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.objects.is_empty()
     }
 

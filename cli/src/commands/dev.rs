@@ -347,7 +347,7 @@ fn authorizers_flag(authorizers: UpstreamAuthorizers) -> [String; 2] {
         UpstreamAuthorizers::None => "none",
         UpstreamAuthorizers::Rbac => "RBAC",
         UpstreamAuthorizers::NodeRbac => "Node,RBAC",
-        _ => "auto",
+        UpstreamAuthorizers::Auto => "auto",
     };
     ["--upstream-authorizers", value].map(str::to_owned)
 }

@@ -12,6 +12,7 @@ mod hostile;
 mod kinds;
 #[cfg(test)]
 mod meaning;
+#[cfg(test)]
 mod metadata;
 #[cfg(test)]
 mod parts;

@@ -39,7 +39,7 @@ pub(super) struct Ranking {
 
 impl Ranking {
     /// The mirrors that have to go to free `wanted` bytes.
-    pub(super) fn to_abandon(
+    pub(super) fn choose_abandoned(
         &mut self,
         mut mirrors: Vec<Footprint>,
         wanted: usize,
@@ -134,7 +134,7 @@ mod tests {
 
     fn abandon(ranking: &mut Ranking, mirrors: &[Footprint]) -> Vec<String> {
         let excess = mirrors.iter().map(Footprint::total).sum::<usize>() - LIMIT;
-        let abandoned = ranking.to_abandon(mirrors.to_vec(), excess, LIMIT);
+        let abandoned = ranking.choose_abandoned(mirrors.to_vec(), excess, LIMIT);
         abandoned.iter().for_each(|mirror| ranking.record_abandoned(mirror));
         abandoned.iter().map(|mirror| mirror.id.resource.resource.to_string()).collect()
     }

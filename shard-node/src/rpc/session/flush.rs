@@ -31,7 +31,7 @@ pub(super) fn messages(parts: &[(MirrorNumber, FlushEntry)]) -> Vec<wire::FromNo
     for (mirror, part) in parts {
         match part {
             FlushEntry::Node(ShardMessage::Statement(statement)) => {
-                builder.push_statement(*mirror, statement)
+                builder.push_statement(*mirror, statement);
             }
             FlushEntry::Node(_) | FlushEntry::Floor(_) => {
                 builder.close_if_full();

@@ -86,7 +86,7 @@ impl Fixture {
             TestServer::start(&lifecycle, protocol, move |request| handler.clone().respond(request)).await;
         let Authority { ca_pem, client_pem, client_key_pem, .. } = &server.authority;
         let [ca, certificate, front_proxy, key] =
-            [ca_pem, client_pem, client_pem, client_key_pem].map(|pem| TestFile::new(pem));
+            [ca_pem, client_pem, client_pem, client_key_pem].map(TestFile::new);
         let token = TestFile::new(token);
         let cluster = json!({"server": server.url().to_string(), "certificate-authority": ca.path});
         let user =
