@@ -17,42 +17,14 @@ use tokio::time::Instant;
 
 use crate::error::Error;
 use crate::health::{self, Polls, status_code};
+use crate::key::Key;
 use crate::ownership::{CacheId, Ownership, Target};
 use crate::selector::{Selecting, is_refusal};
-use crate::slots::{Slots, slot_of};
+use crate::slots::Slots;
 use crate::triggers::Triggers;
 
 /// Triggers that the controller has not taken yet. They share their objects with the store. With more, the cache waits.
 const TRIGGER_BUFFER: usize = 1024;
-
-/// Says which uid gives an object its slot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Key {
-    Primary,
-    Owned,
-}
-
-impl Key {
-    fn uid<K: Resource>(self, object: &K) -> &str {
-        let metadata = object.meta();
-        let mut owners = metadata.owner_references.iter().flatten();
-        match owners.find(|owner| self == Self::Owned && owner.controller == Some(true)) {
-            Some(owner) => &owner.uid,
-            None => metadata.uid.as_deref().unwrap_or_default(),
-        }
-    }
-
-    pub(crate) fn slot<K: Resource>(self, object: &K) -> u8 {
-        slot_of(self.uid(object))
-    }
-
-    fn field(self) -> &'static str {
-        match self {
-            Self::Primary => "object.metadata.uid",
-            Self::Owned => "object.metadata.controllerUID",
-        }
-    }
-}
 
 pub(crate) fn qualified_kind<K: Resource<DynamicType = ()>>() -> String {
     format!("{}.{}", K::kind(&()), K::group(&())).trim_end_matches('.').to_owned()

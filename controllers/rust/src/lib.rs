@@ -37,6 +37,7 @@ mod controller;
 mod decide;
 mod error;
 mod health;
+mod key;
 mod lease;
 mod member;
 mod ownership;

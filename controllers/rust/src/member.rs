@@ -18,10 +18,11 @@ use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
 
-use crate::cache::{Cache, Key, qualified_kind};
+use crate::cache::{Cache, qualified_kind};
 use crate::decide::Times;
 use crate::error::Error;
 use crate::health::{Polls, check_access};
+use crate::key::Key;
 use crate::lease::{Exit, LeaseApi, LeaseLoop, cancel_before_deadline, enforce_deadline, exit_process};
 use crate::ownership::{GateGuard, Ownership, Status};
 use crate::table::new_name;

@@ -10,8 +10,8 @@ use kube::Resource;
 use kube_runtime::{Predicate, PredicateConfig, WatchStreamExt, watcher};
 use tokio::sync::mpsc;
 
-use crate::cache::Key;
 use crate::health::Polls;
+use crate::key::Key;
 use crate::ownership::Openings;
 
 /// The objects that call for a reconcile, for `Controller::for_stream` or `Controller::owns_stream`.
