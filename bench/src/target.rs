@@ -127,6 +127,9 @@ pub enum TargetError {
     /// The token is not a valid header value.
     #[error("the token contains characters that are not allowed in a header")]
     Token,
+    /// A token would leave this machine over plain HTTP.
+    #[error("http://{0} is not on loopback, and would get a token in clear text: use https://")]
+    PlainHttp(String),
     /// The URL is not a valid server address.
     #[error("{0} is not a server URL: expected https://HOST:PORT")]
     Url(Uri),
@@ -173,7 +176,18 @@ impl Target {
 
     /// Returns this endpoint with a bearer token as its only credential.
     pub fn with_token(&self, token: &str) -> Result<Self, TargetError> {
+        self.require_protection()?;
         Ok(Self { identity: Identity::Token(bearer(token)?.into()), ..self.clone() })
+    }
+
+    /// Fails if a token would leave this machine over plain HTTP.
+    fn require_protection(&self) -> Result<(), TargetError> {
+        let is_loopback =
+            !self.addresses.is_empty() && self.addresses.iter().all(|address| address.ip().is_loopback());
+        if is_loopback || self.scheme() == "https" {
+            return Ok(());
+        }
+        Err(TargetError::PlainHttp(self.authority.clone()))
     }
 
     /// Returns this endpoint with a client certificate as its only credential.
@@ -228,6 +242,8 @@ impl Target {
     pub(crate) async fn headers(&self) -> io::Result<HeaderMap> {
         match (&self.identity, self.own_access()) {
             (Identity::Token(token), _) => {
+                // The token may be that of another target.
+                self.require_protection().map_err(io::Error::other)?;
                 Ok(HeaderMap::from_iter([(AUTHORIZATION, HeaderValue::clone(token))]))
             }
             (_, Some(access)) => access.own_headers().await,
@@ -309,5 +325,15 @@ mod tests {
         let error = Target::load(&source, AllowedTargets::Loopback).await.map(drop).unwrap_err();
         assert!(error.to_string().contains("pass --i-own-this-cluster"), "{error}");
         assert!(Target::load(&source, AllowedTargets::Anywhere).await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_token_goes_over_plain_http_only_to_loopback() {
+        for (url, is_refused) in [("http://192.0.2.1", true), ("http://127.0.0.1:1", false)] {
+            let url = Uri::from_static(url);
+            let source = TargetSource::Server { url, token: Some("t".to_owned()), ca_file: None };
+            let loaded = Target::load(&source, AllowedTargets::Anywhere).await;
+            assert_eq!(matches!(loaded, Err(TargetError::PlainHttp(_))), is_refused);
+        }
     }
 }

@@ -14,6 +14,7 @@ use crate::{
     endpoint::Endpoint,
     error::LoadError,
     kubeconfig::{Origin, Settings},
+    plain_http,
     resolve::Target,
     transport,
 };
@@ -54,7 +55,8 @@ impl ServerRoute {
         let store = if self.settings.lacks_scheme {
             CredentialStore::new(Origin::Nothing, Settings::default(), &lifecycle)
         } else {
-            CredentialStore::new(self.origin, self.settings, &lifecycle)
+            let origin = plain_http::reload_origin(self.origin, &self.settings, [&self.target])?;
+            CredentialStore::new(origin, self.settings, &lifecycle)
         };
         let credentials = Arc::new(Box::pin(store).await?);
         Ok(ServerAccess(Endpoint::new(self.target, credentials, Arc::default(), Arc::default(), lifecycle)))

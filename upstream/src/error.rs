@@ -25,6 +25,13 @@ pub enum LoadError {
         /// The URL as given.
         url: http::Uri,
     },
+    /// Tokens would leave this machine over plain HTTP.
+    PlainHttp {
+        /// The server's host and port.
+        server: String,
+        /// The proxy that leads to the server, and the setting that names it.
+        proxy: Option<String>,
+    },
     /// The host of an address, or `tls-server-name`, is not a valid TLS server name.
     ServerName {
         /// The name.
@@ -221,6 +228,15 @@ impl fmt::Display for LoadError {
                  http://, https:// or socks5:// and [USER:PASSWORD@]HOST[:PORT]",
             ),
             Self::Url { url } => write!(f, "{url} is not a valid upstream URL; expected https://HOST[:PORT][/PATH]"),
+            Self::PlainHttp { server, proxy: None } => write!(
+                f,
+                "http://{server} would get tokens over the network in clear text; use https://, or localhost for a \
+                 server on this machine"
+            ),
+            Self::PlainHttp { server, proxy: Some(proxy) } => write!(
+                f,
+                "http://{server} would get tokens through the proxy {proxy} in clear text; use https://"
+            ),
             Self::ServerName { name } => {
                 write!(f, "{name} is not a valid TLS server name; set tls-server-name to a DNS name or an IP address")
             }
@@ -239,7 +255,11 @@ impl Error for LoadError {
             Self::Credentials(source) => source.source(),
             Self::TokenFile { source, .. } => Some(source),
             Self::Interrupted(source) => Some(source),
-            Self::InCluster(_) | Self::ProxyUrl | Self::Url { .. } | Self::ServerName { .. } => None,
+            Self::InCluster(_)
+            | Self::ProxyUrl
+            | Self::Url { .. }
+            | Self::PlainHttp { .. }
+            | Self::ServerName { .. } => None,
         }
     }
 }
@@ -341,7 +361,7 @@ fn tls_remedy(error: &rustls::Error) -> Option<&'static str> {
              P-521 keys",
         ),
         rustls::Error::InvalidMessage(_) => {
-            Some("the server does not speak TLS; check its port, or use http://")
+            Some("the server does not speak TLS; check its port, or use http:// on loopback")
         }
         _ => None,
     }

@@ -36,6 +36,7 @@ mod kubeconfig;
 mod loopback_token;
 mod metrics;
 mod name_check;
+mod plain_http;
 mod pool;
 mod replay_body;
 mod request;

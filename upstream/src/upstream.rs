@@ -34,6 +34,7 @@ use crate::instance::Instance;
 use crate::kubeconfig::{Origin, Settings};
 use crate::loopback_token::LoopbackToken;
 use crate::metrics::{Purpose, RequestCounts};
+use crate::plain_http;
 use crate::pool::{CredentialCache, CredentialState, MAX_STREAMED, Pool};
 use crate::replay_body::ReplayBudget;
 use crate::resolve::Target;
@@ -116,6 +117,7 @@ impl Upstream {
             origin = Origin::Nothing;
             settings = Settings::default();
         }
+        let origin = plain_http::reload_origin(origin, &settings, server.iter().chain(&named))?;
         let credentials = Arc::new(Box::pin(CredentialStore::new(origin, settings, lifecycle)).await?);
         let upstream = Self(Arc::new(Shared {
             instances: ArcSwap::default(),
@@ -169,6 +171,14 @@ impl Upstream {
             }
         }
         true
+    }
+
+    /// Fails if requests to an instance would leave this machine over plain HTTP. Loading has checked that only if weir
+    /// has a token of its own, so call this before clients' requests are forwarded.
+    pub fn require_protection(&self) -> Result<(), LoadError> {
+        self.instances()
+            .iter()
+            .try_for_each(|instance| plain_http::require_protection(&instance.endpoint.target))
     }
 
     /// Lets each instance carry at least so many streams. Call it once, before the first stream.

@@ -127,7 +127,8 @@ impl UpstreamArguments {
             true => Box::pin(Upstream::load_and_discover(options, lifecycle)).await,
             false => Upstream::load(options, lifecycle).await,
         };
-        loaded.map_err(|error| CliError::usage("--kubeconfig, --upstream", error))
+        let protected = loaded.and_then(|upstream| upstream.require_protection().map(|()| upstream));
+        protected.map_err(|error| CliError::usage("--kubeconfig, --upstream", error))
     }
 
     /// Whether neither the flags nor the defaults name a cluster.

@@ -203,6 +203,20 @@ fn a_kubeconfig_that_cannot_be_used_is_named_in_one_sentence() {
     assert_usage_error(&["serve", "--in-cluster"], &[]);
 }
 
+/// Every address is on loopback, and weir exits before it connects.
+#[test]
+fn a_server_that_would_get_tokens_in_clear_text_is_refused() {
+    let directory = Directory::new("plain");
+    let proxied = r#""http://127.0.0.1:9", proxy-url: "http://127.0.0.1:9""#;
+    for user in ["{token: t}", "{}"] {
+        let file = directory.write("plain", &kubeconfig(user).replace(r#""https://127.0.0.1:9""#, proxied));
+        for upstream in [&[][..], &["--upstream", "http://localhost:9"]] {
+            let arguments = [&["serve", "--kubeconfig", &file][..], upstream].concat();
+            assert_usage_error(&arguments, &["from proxy-url in clear text; use https://"]);
+        }
+    }
+}
+
 #[test]
 fn unusable_listen_address_or_certificate_is_named() {
     let directory = Directory::new("listen");
