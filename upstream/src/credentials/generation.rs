@@ -94,15 +94,13 @@ impl Credentials {
         }
         let mut anonymous_http1 = anonymous.clone();
         anonymous_http1.alpn_protocols = vec![b"http/1.1".to_vec()];
-        let ca = settings.ca.as_ref().filter(|_| !settings.is_insecure);
+        let ca = settings.ca.as_ref();
         Ok(Self {
             generation: previous.map_or(0, |previous| previous.generation + 1),
             own: Arc::new(own),
             anonymous: Arc::new(anonymous),
             anonymous_http1: Arc::new(anonymous_http1),
-            trust: Fingerprint::default()
-                .with(settings.is_insecure)
-                .with(settings.ca.as_ref().map(|ca| &ca.bytes)),
+            trust: Fingerprint::default().with(settings.is_insecure).with(ca.map(|ca| &ca.bytes)),
             ca_pem: ca.map(|ca| ca.bytes.clone()).unwrap_or_default(),
             user: settings.user.clone(),
             chain,

@@ -74,6 +74,10 @@ pub(crate) enum Problem {
     NoServer(String),
     #[error("the server of the cluster {0:?} is not a valid URL; expected https://HOST[:PORT][/PATH]")]
     Server(String),
+    #[error(
+        "the cluster {0:?} has both a certificate-authority and insecure-skip-tls-verify; remove one of them"
+    )]
+    InsecureWithCa(String),
     #[error("{0}-data is not valid base64; encode the whole PEM file, or give its path in {0}")]
     Base64(&'static str),
     #[error(
@@ -142,9 +146,13 @@ pub(super) fn select(merged: &Merged, context: Option<String>) -> Result<(String
     let cluster = merged.clusters.get(&cluster_name).cloned().unwrap_or_default();
     let server = cluster.server.0.as_deref().ok_or_else(|| Problem::NoServer(cluster_name.clone()))?;
     let server = Url::parse(server).filter(|url| matches!(url.uri.scheme_str(), Some("http" | "https")));
-    let server = server.ok_or(Problem::Server(cluster_name))?;
+    let server = server.ok_or_else(|| Problem::Server(cluster_name.clone()))?;
     let ca_file = cluster.certificate_authority.0.as_deref();
     let ca = Pem::read("certificate-authority", cluster.certificate_authority_data.0.as_deref(), ca_file)?;
+    let is_insecure = cluster.insecure_skip_tls_verify.unwrap_or(false);
+    if is_insecure && ca.is_some() {
+        return Err(Problem::InsecureWithCa(cluster_name));
+    }
 
     let defined_user = merged.users.get(context.user.0.as_deref().unwrap_or_default());
     let mut user = auth_info(defined_user.cloned().unwrap_or_default())?;
@@ -157,7 +165,7 @@ pub(super) fn select(merged: &Merged, context: Option<String>) -> Result<(String
         server: server.uri,
         lacks_scheme: !server.has_scheme,
         tls_server_name: cluster.tls_server_name.0,
-        is_insecure: cluster.insecure_skip_tls_verify.unwrap_or(false),
+        is_insecure,
         ca,
         proxy_url: cluster.proxy_url.0,
         namespace: context.namespace.0,

@@ -186,6 +186,10 @@ fn a_mistake_is_named_with_its_remedy_and_without_secrets() {
             with_cluster("certificate-authority-data: canary!"),
             "certificate-authority-data is not valid base64",
         ),
+        (
+            with_cluster("certificate-authority-data: Y2E=\n    insecure-skip-tls-verify: true"),
+            "has both a certificate-authority and insecure-skip-tls-verify",
+        ),
         (with_cluster("insecure-skip-tls-verify: canary"), " at line 7, column "),
         (with_user("token: [canary]"), " at line 11, column "),
         (with_user("token: \"canary"), "; correct the file"),
