@@ -1,6 +1,7 @@
-//! Writes the file of `--write-kubeconfig`, unless that would replace a file that weir uses.
+//! Writes the file of `--write-kubeconfig`, unless that would replace a file that weir uses or has not written.
 
-use std::fs;
+use std::fs::{self, File};
+use std::io::{self, Read};
 use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -8,7 +9,7 @@ use std::path::{Path, PathBuf};
 use weir_daemon::Destination;
 use weir_daemon::clients::ClientTls;
 use weir_daemon::tls::Certificate;
-use weir_upstream::Upstream;
+use weir_upstream::{Upstream, is_exported_kubeconfig};
 
 use crate::args::listen::ListenArguments;
 use crate::error::CliError;
@@ -16,6 +17,8 @@ use crate::output_file::{self, Content};
 use crate::process::reserve_stdout;
 
 const FLAG: &str = "--write-kubeconfig";
+/// A written kubeconfig has a few KiB. A file that is longer than this is not read to its end.
+const MAX_WRITTEN_BYTES: u64 = 1 << 20;
 
 /// Reserves stdout if the kubeconfig goes there. Call this before the first line is printed.
 pub(crate) fn prepare(listen: &ListenArguments) {
@@ -34,6 +37,7 @@ pub(crate) async fn write(
     let Some(target) = &listen.write_kubeconfig else { return Ok(()) };
     protect(listen, upstream.source_files())?;
     protect(listen, listen.tls.files())?;
+    require_replaceable(target)?;
     let chain = tls.serving_chain();
     if chain
         .first()
@@ -75,6 +79,26 @@ pub(crate) fn protect<'a>(
         target.display(),
         used.display()
     )))
+}
+
+/// Fails if `target` is a regular file that holds anything but a kubeconfig that weir has written.
+pub(crate) fn require_replaceable(target: &Path) -> Result<(), CliError> {
+    let problem = match Destination::of(target) {
+        Ok(Destination::Regular(file)) if file.is_file() => match is_replaceable(&file) {
+            Ok(true) => return Ok(()),
+            Ok(false) => "holds something that weir has not written".to_owned(),
+            Err(error) => format!("cannot be read: {error}"),
+        },
+        _ => return Ok(()),
+    };
+    Err(CliError::Usage(format!("{FLAG}: {} {problem}; choose another file, or remove it", target.display())))
+}
+
+fn is_replaceable(file: &Path) -> io::Result<bool> {
+    let mut bytes = Vec::new();
+    let length = File::open(file)?.take(MAX_WRITTEN_BYTES).read_to_end(&mut bytes)?;
+    let text = weir_daemon::text::decode(&bytes).ok().filter(|_| (length as u64) < MAX_WRITTEN_BYTES);
+    Ok(text.is_some_and(|text| text.trim().is_empty() || is_exported_kubeconfig(&text)))
 }
 
 /// Whether both paths lead to one regular file, now or once `target` exists.

@@ -1,6 +1,7 @@
 //! Builds a kubeconfig for weir's clients: weir's address and CA, the namespace of weir's own context, and a user
 //! that authenticates as weir.
 
+mod recognize;
 mod trust;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -13,6 +14,7 @@ use tracing::info;
 use weir_daemon::clients::{ChainVerification, ClientTls};
 use weir_daemon::tls::to_pem;
 
+pub use self::recognize::is_exported_kubeconfig;
 use crate::upstream::Upstream;
 
 /// The name of the cluster, user and context in an exported kubeconfig.

@@ -51,7 +51,7 @@ mod watch_body;
 
 pub use connection::{Connection, Protocol, Role};
 pub use error::{BoxError, ConnectError, FailureKind, ForwardError, LoadError, SendError};
-pub use export::ExportError;
+pub use export::{ExportError, is_exported_kubeconfig};
 pub use forward::{ForwardedBody, ReviewResponse};
 pub use front_proxy::{FrontProxyFiles, InvalidRemoteUser, RemoteUser, RequestHeaders};
 pub use identity::ClientIdentity;

@@ -203,14 +203,16 @@ fn check_proxy_flags(listen: &ListenArguments) -> Result<(), CliError> {
 
 /// The user has not named the files of the further proxies, so a link or a pipe in their place gets no credentials.
 fn check_numbered_kubeconfigs(first: &Path, proxies: u16) -> Result<(), CliError> {
-    let mut paths = (1..proxies).map(|proxy| numbered_kubeconfig(first, proxy));
-    match paths.find(|path| path.symlink_metadata().is_ok_and(|metadata| !metadata.is_file())) {
-        Some(path) => Err(CliError::Usage(format!(
-            "--write-kubeconfig: {} is not a regular file; remove it, or choose another name",
-            path.display()
-        ))),
-        None => Ok(()),
+    for path in (1..proxies).map(|proxy| numbered_kubeconfig(first, proxy)) {
+        if path.symlink_metadata().is_ok_and(|metadata| !metadata.is_file()) {
+            return Err(CliError::Usage(format!(
+                "--write-kubeconfig: {} is not a regular file; remove it, or choose another name",
+                path.display()
+            )));
+        }
+        client_kubeconfig::require_replaceable(&path)?;
     }
+    Ok(())
 }
 
 impl DevArguments {

@@ -92,6 +92,28 @@ fn no_other_file_that_weir_uses_is_overwritten() {
 }
 
 #[test]
+fn a_file_that_weir_has_not_written_is_kept() {
+    let directory = Directory::new("foreign");
+    directory.write("own", &kubeconfig("{token: t}"));
+    symlink("other", directory.path("link")).unwrap();
+    let blank_start = " ".repeat(1 << 20) + "notes";
+    for text in [kubeconfig("{token: the-only-copy}"), blank_start] {
+        for (command, target, file) in [
+            ("serve", "other", "other"),
+            ("serve", "link", "other"),
+            ("dev --pods 1", "other", "other"),
+            ("dev --pods 1 --shards 1 --proxies 1", "other", "other"),
+            ("dev --pods 1 --shards 1 --proxies 2", "first", "first.1"),
+        ] {
+            let path = directory.write(file, &text);
+            let message = refusal(&directory, "own", command, target);
+            assert!(message.contains("holds something that weir has not written"), "{message}");
+            assert!(fs::read_to_string(path).unwrap() == text, "{command} {target}");
+        }
+    }
+}
+
+#[test]
 fn a_target_that_is_no_file_is_named_and_nothing_is_left_behind() {
     let directory = Directory::new("special");
     directory.write("own", &kubeconfig("{token: t}"));

@@ -225,10 +225,12 @@ func TestEachStartWritesAPrivateFileWithANewToken(t *testing.T) {
 	t.Parallel()
 	h := newHome(t)
 	h.writeOwn(issue(t, "restarter", "system:masters").embedded(), "")
-	path := h.write(written, []byte("left over"), 0o644)
+	path := h.write(written, nil, 0o644)
 	first, _ := h.serve()
 	old := h.writtenToken()
 	first.Kill()
+	// kubectl rewrites the file as YAML.
+	h.kubectl(written, "config", "set-context", "--current", "--namespace", "other")
 
 	h.serve()
 	h.readMirror(written, configMaps)

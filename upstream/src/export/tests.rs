@@ -56,6 +56,7 @@ fn export_with_ca(
     let client_ca = client_ca.map(|file| file.path.clone());
     let tls = ClientTls::new(ListenerCertificate::SelfSigned { names: Vec::new() }, client_ca).unwrap();
     let text = upstream.export_listener_kubeconfig(address.parse().unwrap(), &tls)?;
+    assert!(super::is_exported_kubeconfig(&text), "weir would not replace its own file: {text}");
     Ok(serde_json::from_str(&text).unwrap())
 }
 
