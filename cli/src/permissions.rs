@@ -1,6 +1,9 @@
 //! The permissions of weir's own identity. `weir rbac` prints them, and `weir doctor` checks them.
 //!
 //! Clients are authorized with their own credentials, so these roles do not give weir their permissions.
+//!
+//! The roles' names have a colon. The chart's names end in a namespace, which cannot have one, so applying the printed
+//! roles never replaces those of a release.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display, Formatter};
@@ -64,7 +67,7 @@ pub(crate) struct PolicyRule {
 }
 
 impl Scope {
-    /// The roles for reading upstream: `weir-shard` for discovery and cluster identity, and `weir-mirrored` for
+    /// The roles for reading upstream: `weir:shard` for discovery and cluster identity, and `weir:mirrored` for
     /// the mirrored resources, if there are any.
     pub(crate) fn shard_roles(&self) -> Vec<Role> {
         let mut rules = self.discovery_rules();
@@ -93,8 +96,8 @@ impl Scope {
             need: if self.named.is_empty() { Need::Optional } else { Need::Always },
             policy,
         });
-        let mirrored = Role { name: "weir-mirrored", rules: mirror_rules.collect() };
-        let roles = [Role { name: "weir-shard", rules }, mirrored];
+        let mirrored = Role { name: "weir:mirrored", rules: mirror_rules.collect() };
+        let roles = [Role { name: "weir:shard", rules }, mirrored];
         roles.into_iter().filter(|role| !role.rules.is_empty()).collect()
     }
 
@@ -112,7 +115,7 @@ impl Scope {
             need: Need::Optional,
             policy: PolicyRule::on("rbac.authorization.k8s.io", &kinds, &["list", "watch"]),
         });
-        Role { name: "weir-proxy", rules }
+        Role { name: "weir:proxy", rules }
     }
 
     /// The rules that would let weir write the tick object of every mirrored resource.
@@ -180,7 +183,7 @@ impl Scope {
     }
 }
 
-/// The role for local authorization, which also needs the RBAC objects that `weir-proxy` may read.
+/// The role for local authorization, which also needs the RBAC objects that `weir:proxy` may read.
 pub(crate) fn local_authorization_role() -> Role {
     let flagz = Rule {
         reason: "Shows whether the apiserver's authorizers begin with Node and RBAC.",
@@ -192,7 +195,7 @@ pub(crate) fn local_authorization_role() -> Role {
         need: Need::LocalAuthorization,
         policy: PolicyRule::on("", &["serviceaccounts"], &["list", "watch"]),
     };
-    Role { name: "weir-local-authorization", rules: vec![flagz, accounts] }
+    Role { name: "weir:local-authorization", rules: vec![flagz, accounts] }
 }
 
 /// The rule for `--discover-apiservers`, which is needed in the namespace `default` only.
@@ -307,7 +310,7 @@ mod tests {
     #[test]
     fn without_mirrors_only_discovery_is_granted() {
         let text = printed(&[]);
-        assert!(text.contains(r#"["/api/v1", "/apis/*"]"#) && !text.contains("weir-mirrored"), "{text}");
+        assert!(text.contains(r#"["/api/v1", "/apis/*"]"#) && !text.contains("weir:mirrored"), "{text}");
         assert_eq!(text.matches("watch\"").count(), 2, "APIServices and CRDs: {text}");
     }
 

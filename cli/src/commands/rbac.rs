@@ -28,7 +28,7 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct RbacArguments {
-    /// Resources to allow, named as for kubectl: pods,deploy. Without it or --built-in, the role weir-mirrored
+    /// Resources to allow, named as for kubectl: pods,deploy. Without it or --built-in, the role weir:mirrored
     /// is left out and you must grant list and watch yourself.
     #[arg(long, value_name = "RESOURCE,…", value_delimiter = ',')]
     mirror: Vec<String>,
@@ -41,7 +41,7 @@ pub(crate) struct RbacArguments {
     /// Bind the role for serving clients (`weir proxy` or `weir serve`) to this service account.
     #[arg(long, value_name = "NAMESPACE:NAME")]
     proxy_service_account: Option<ServiceAccount>,
-    /// Add the optional role weir-local-authorization, with which weir decides most reads without an access
+    /// Add the optional role weir:local-authorization, with which weir decides most reads without an access
     /// review. It is bound to --proxy-service-account.
     #[arg(long)]
     local_authorization: bool,

@@ -30,14 +30,16 @@ func weirRBAC(t *testing.T, args ...string) manifests {
 	return parse(t, string(must(command.Output())(t)))
 }
 
-// grants returns every permission that the ClusterRoleBindings give, as "ACCOUNT, by ROLE: PERMISSION".
+// grants returns every permission that the ClusterRoleBindings give, as "ACCOUNT, by ROLE: PERMISSION". ROLE is the chart's
+// name, also for a role of `weir rbac`.
 func grants(t *testing.T, m manifests) map[string]bool {
 	t.Helper()
 	found := map[string]bool{}
 	for _, binding := range all[rbacv1.ClusterRoleBinding](m) {
+		role := strings.Replace(binding.RoleRef.Name, "weir:", "weir-", 1)
 		for _, permission := range roles.Split(named[rbacv1.ClusterRole](t, m, binding.RoleRef.Name).Rules) {
 			for _, subject := range binding.Subjects {
-				found[fmt.Sprintf("%s %s:%s, by %s: %s", subject.Kind, subject.Namespace, subject.Name, binding.RoleRef.Name, permission)] = true
+				found[fmt.Sprintf("%s %s:%s, by %s: %s", subject.Kind, subject.Namespace, subject.Name, role, permission)] = true
 			}
 		}
 	}
@@ -84,6 +86,24 @@ func TestRolesAreThoseOfWeirRBAC(t *testing.T) {
 			if !got[grant] {
 				t.Errorf("%s lacks %s", name, grant)
 			}
+		}
+	}
+}
+
+// A namespace has no colon, so no release in any namespace has these names.
+func TestWeirRBACReplacesNothingOfTheChart(t *testing.T) {
+	printed := weirRBAC(t, "--built-in", "--local-authorization", "--service-account", "a:a", "--proxy-service-account", "a:a").objects
+	if len(printed) != 8 {
+		t.Fatalf("%d objects, want four roles and their bindings", len(printed))
+	}
+	for _, object := range printed {
+		if !strings.HasPrefix(object.GetName(), "weir:") {
+			t.Errorf("weir rbac prints %s", object.GetName())
+		}
+	}
+	for _, object := range render(t, namespace, sharded, "--set=ticks.enabled=true").objects {
+		if strings.Contains(object.GetName(), ":") {
+			t.Errorf("the chart has %s", object.GetName())
 		}
 	}
 }

@@ -12,8 +12,7 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// The tests share one control plane. They run in turn and remove what they installed, because the chart and
-// `weir rbac` use the same names.
+// The tests share one control plane. They run in turn and remove what they installed, because the guides use fixed names.
 var (
 	plane    *cluster.Cluster
 	auditLog *audit.Log

@@ -87,8 +87,8 @@ func TestDoctorsRulesAreThoseOfRBACAndMakeWeirWork(t *testing.T) {
 	config := kubeconfig(t, user)
 	flags := append(frontProxyFlags("proxy", "ca.crt"), "--mirror", mirror)
 	before := doctor(t, config, flags...)
-	before.expect(t, "error", "list and watch pods", "weir-mirrored")
-	before.expect(t, "error", "create subjectaccessreviews", "weir-proxy")
+	before.expect(t, "error", "list and watch pods", "weir:mirrored")
+	before.expect(t, "error", "create subjectaccessreviews", "weir:proxy")
 	before.expect(t, "warning", "local authorization is on", "may not get /flagz")
 
 	var advised []rbacv1.PolicyRule
@@ -130,7 +130,7 @@ func TestDoctorChecksOnlyWhatTheRoleNeeds(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	grant(t, user, "shard", append(printed["weir-shard"].Rules, printed["weir-mirrored"].Rules...)...)
+	grant(t, user, "shard", append(printed["weir:shard"].Rules, printed["weir:mirrored"].Rules...)...)
 	config := kubeconfig(t, user)
 	shard := doctor(t, config, "--role", "shard")
 	shard.expectOnlySuccess(t)

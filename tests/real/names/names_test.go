@@ -42,7 +42,7 @@ func granted(t *testing.T, flags ...string) []string {
 		t.Fatal(err)
 	}
 	var resources []string
-	for _, permission := range roles.Split(printed["weir-mirrored"].Rules) {
+	for _, permission := range roles.Split(printed["weir:mirrored"].Rules) {
 		resources = append(resources, permission.Resource+"."+permission.Group)
 	}
 	slices.Sort(resources)

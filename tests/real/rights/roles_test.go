@@ -47,7 +47,7 @@ func TestGeneratedRolesAreSufficientAndMinimal(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	all := append(roles.Split(printed["weir-shard"].Rules), roles.Split(printed["weir-mirrored"].Rules)...)
+	all := append(roles.Split(printed["weir:shard"].Rules), roles.Split(printed["weir:mirrored"].Rules)...)
 	const minimum = 15
 	if len(all) < minimum {
 		t.Fatalf("weir prints %v", all)

@@ -47,7 +47,11 @@ impl Needs {
                 }
                 let check = Check::new(format!("weir may {}", describe(&policy)));
                 let denied = permissions(session, None, &policy, None).await?.denied;
-                let remedy = format!("add this rule to the ClusterRole {name}, bound to {:?}", session.user);
+                let remedy = format!(
+                    "add this rule to the ClusterRole {name}, or the chart's {}, bound to {:?}",
+                    name.replace(':', "-"),
+                    session.user
+                );
                 checks.push(match merge(denied) {
                     Some(rule) => {
                         let problem = format!("weir may not {}", describe(&rule));
