@@ -2,6 +2,8 @@
 
 use std::process::ExitCode;
 
+use crate::output;
+
 /// A fatal error.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CliError {
@@ -23,9 +25,9 @@ pub(crate) enum CliError {
     /// A benchmark ran to its end, but requests failed or the planned rate was missed.
     #[error("the results are not valid: {0}")]
     InvalidResults(String),
-    /// A benchmark missed a `--require`.
-    #[error("{0}")]
-    Unmet(String),
+    /// A benchmark missed these bounds of `--require`.
+    #[error("{}", .0.join("; "))]
+    Unmet(Vec<String>),
     /// A failure that the command has described in its output.
     #[error("the command failed")]
     Reported,
@@ -55,15 +57,15 @@ impl CliError {
 }
 
 /// Prints the error as the last line of stderr. The process must exit next.
-#[expect(clippy::print_stderr, reason = "fatal errors are for the user, not for the log")]
 pub(crate) fn report(error: &CliError) {
     // Tasks may still be running. The lock is never released, so their log lines cannot follow.
     std::mem::forget(std::io::stderr().lock());
     match error {
-        CliError::Usage(_) | CliError::Stopped(_) | CliError::InvalidResults(_) | CliError::Unmet(_) => {
-            eprintln!("weir: {error}");
+        CliError::Usage(_) | CliError::Stopped(_) | CliError::InvalidResults(_) => {
+            output::note(&format!("weir: {error}"));
         }
-        CliError::Failed { operation, source } => eprintln!("weir: {operation}: {source:#}"),
+        CliError::Unmet(misses) => misses.iter().for_each(|miss| output::note(&format!("weir: {miss}"))),
+        CliError::Failed { operation, source } => output::note(&format!("weir: {operation}: {source:#}")),
         CliError::Reported => {}
     }
 }

@@ -28,6 +28,7 @@ mod version_check;
 
 use std::process::ExitCode;
 
+use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
 
 const EXAMPLES: &str = "\
@@ -79,7 +80,10 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    let Arguments { command } = Arguments::parse();
+    let command = match Arguments::try_parse() {
+        Ok(Arguments { command }) => command,
+        Err(error) => return reject(&error),
+    };
     let result = process::block_on(async move {
         match command {
             Command::Serve(arguments) => commands::serve::serve(*arguments).await,
@@ -106,4 +110,13 @@ fn main() -> ExitCode {
             error.exit_code()
         }
     }
+}
+
+/// Prints the help, or else a usage error, in which clap would quote an argument as it is.
+fn reject(error: &clap::Error) -> ExitCode {
+    if !error.use_stderr() || error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
+        error.exit();
+    }
+    error.render().to_string().lines().for_each(output::note);
+    ExitCode::from(2)
 }

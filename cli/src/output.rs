@@ -1,12 +1,21 @@
-//! The output of commands that print a report: the `-o` flag, aligned columns and units.
+//! The output of all commands: the `-o` flag, aligned columns and units.
+//!
+//! Text from a file, a flag or a server must not drive the terminal. So commands print through this module, which
+//! [escapes](weir_daemon::escape) whatever it is given.
 
-use std::io::{ErrorKind, Write};
+use std::io::{ErrorKind, IsTerminal, Write};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 
 use clap::ValueEnum;
 use serde::Serialize;
 use tabwriter::TabWriter;
+use weir_daemon::escape;
 
 use crate::error::CliError;
+
+/// Moves a terminal's cursor to the top and clears the screen.
+const CLEAR_SCREEN: &str = "\x1b[H\x1b[J";
 
 /// The value of `-o`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -17,6 +26,25 @@ pub(crate) enum OutputFormat {
 
 /// Writes to stdout. Returns false if its reader has gone, as `head` does.
 pub(crate) fn print(text: &str) -> Result<bool, CliError> {
+    write_stdout(&escape::lines(text))
+}
+
+/// Like [`print()`], on a cleared screen.
+pub(crate) fn print_screen(text: &str) -> Result<bool, CliError> {
+    write_stdout(&format!("{CLEAR_SCREEN}{}", escape::lines(text)))
+}
+
+/// Like [`print()`], for a user's own documents, which a file or another program must get unchanged.
+pub(crate) fn print_documents(text: &str) -> Result<bool, CliError> {
+    if std::io::stdout().is_terminal() { print(text) } else { write_stdout(text) }
+}
+
+/// Writes one line to stderr. An error is ignored, since there is nowhere to report it.
+pub(crate) fn note(line: &str) {
+    let _ = std::io::stderr().write_all(format!("{}\n", escape::line(line)).as_bytes());
+}
+
+fn write_stdout(text: &str) -> Result<bool, CliError> {
     let mut stdout = std::io::stdout().lock();
     match stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) {
         Ok(()) => Ok(true),
@@ -25,9 +53,28 @@ pub(crate) fn print(text: &str) -> Result<bool, CliError> {
     }
 }
 
-/// Indented JSON with a final newline.
+/// Indented JSON with a final newline. Invisible characters have JSON's escapes, so printing it changes nothing.
 pub(crate) fn json(report: &impl Serialize) -> String {
-    serde_json::to_string_pretty(report).expect("a report consists of structs and lists") + "\n"
+    let text = serde_json::to_string_pretty(report).expect("a report consists of structs and lists");
+    let mut escaped = String::new();
+    for character in text.chars() {
+        if character != '\n' && escape::is_invisible(character) {
+            escaped.extend(character.encode_utf16(&mut [0; 2]).iter().map(|unit| format!("\\u{unit:04x}")));
+        } else {
+            escaped.push(character);
+        }
+    }
+    escaped + "\n"
+}
+
+/// A path as one word of a suggested command. Invisible characters and invalid UTF-8 need the `$'…'` of bash and zsh.
+pub(crate) fn shell_word(path: &Path) -> String {
+    let is_plain = |character: char| character.is_ascii_alphanumeric() || "-_./".contains(character);
+    match path.to_str().filter(|text| !text.contains(escape::is_invisible)) {
+        Some(text) if !text.is_empty() && text.chars().all(is_plain) => text.to_owned(),
+        Some(text) => format!("'{}'", text.replace('\'', r"'\''")),
+        None => format!("$'{}'", path.as_os_str().as_bytes().escape_ascii()),
+    }
 }
 
 /// Joins lines and aligns their tab-separated columns.
@@ -78,6 +125,28 @@ pub(crate) fn percent(part: u64, whole: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn json_keeps_its_meaning_when_it_is_printed() {
+        let raw = "\x1b\n\u{9b}\u{202e}\u{e0001} Zoë";
+        let printed = escape::lines(&json(&[raw]));
+        assert_eq!(serde_json::from_str::<Vec<String>>(&printed).unwrap(), [raw]);
+    }
+
+    #[test]
+    fn a_shell_reads_a_printed_path_as_that_one_word() {
+        assert_eq!(
+            shell_word(Path::new("/tmp/weir-dev_1/weir.kubeconfig")),
+            "/tmp/weir-dev_1/weir.kubeconfig"
+        );
+        for path in [&b"my files;true"[..], b"~", b"", b"it's $HOME \\*", b"\x1b[2J\n'\"\\$HOME", b"caf\xe9a"]
+        {
+            let word = escape::lines(&shell_word(Path::new(std::ffi::OsStr::from_bytes(path))));
+            let shell =
+                std::process::Command::new("bash").args(["-c", &format!("printf '<%s>' {word}")]).output();
+            assert_eq!(shell.unwrap().stdout, [&b"<"[..], path, b">"].concat(), "{word}");
+        }
+    }
 
     #[test]
     fn units_change_at_their_bounds() {

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use weir_core::GroupResource;
 use weir_shard_node::TICK_NAME;
 
-use crate::names;
+use crate::{names, output};
 
 /// The resources that weir mirrors.
 #[derive(Debug, Default)]
@@ -249,7 +249,7 @@ impl Display for PolicyRule {
 
 /// Formats a JSON string, which is also valid YAML.
 pub(crate) fn quoted(word: &str) -> String {
-    serde_json::Value::from(word).to_string()
+    output::json(&word).trim_end().to_owned()
 }
 
 fn owned(words: &[&str]) -> Vec<String> {

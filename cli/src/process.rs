@@ -179,6 +179,7 @@ pub(crate) fn reserve_stdout() {
 /// Prints a line that scripts wait for. After [`reserve_stdout`], it goes to stderr.
 #[expect(clippy::print_stdout, clippy::print_stderr, reason = "this is the command's output")]
 pub(crate) fn print_line(line: &str) {
+    let line = weir_daemon::escape::lines(line);
     if IS_STDOUT_RESERVED.load(Ordering::Relaxed) {
         eprintln!("{line}");
     } else {

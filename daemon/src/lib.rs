@@ -16,6 +16,7 @@ pub mod backoff;
 pub mod clients;
 mod closed_port;
 mod destination;
+pub mod escape;
 mod executor;
 mod lifecycle;
 pub mod limiter;

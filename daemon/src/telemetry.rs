@@ -2,10 +2,14 @@
 //!
 //! The `error` level is only for conditions that an operator must act on.
 
-use std::{env, io::IsTerminal};
+use std::{env, fmt, io::IsTerminal};
 
 use tracing::dispatcher::SetGlobalDefaultError;
+use tracing_subscriber::field::RecordFields;
+use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
 use tracing_subscriber::{EnvFilter, filter::ParseError};
+
+use crate::escape;
 
 /// The environment variable that holds the log filter, for example `info,weir_proxy=debug`.
 pub(crate) const FILTER_VARIABLE: &str = "WEIR_LOG";
@@ -53,10 +57,21 @@ pub fn start(format: LogFormat, filter: Option<&str>) -> Result<(), TelemetryErr
         .with_ansi(std::io::stderr().is_terminal());
     // Install only the subscriber, without the `log` bridge: the dependencies' `log` records are not needed.
     let started = match format {
-        LogFormat::Text => tracing::subscriber::set_global_default(logs.finish()),
+        LogFormat::Text => tracing::subscriber::set_global_default(logs.fmt_fields(EscapedFields).finish()),
         LogFormat::Json => tracing::subscriber::set_global_default(logs.json().flatten_event(true).finish()),
     };
     started.map_err(TelemetryError::Again)
+}
+
+/// tracing escapes a message, but writes a field that is logged with `%` as it is.
+struct EscapedFields;
+
+impl<'writer> FormatFields<'writer> for EscapedFields {
+    fn format_fields<R: RecordFields>(&self, mut writer: Writer<'writer>, fields: R) -> fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        writer.write_str(&escape::line(&text))
+    }
 }
 
 fn select_filter(argument: Option<&str>, environment: Option<String>) -> String {
@@ -90,6 +105,17 @@ mod tests {
         assert_eq!(parse("info,weir_proxy=debug").unwrap().to_string(), "weir_proxy=debug,info");
         let error = parse("weir=loud").unwrap_err();
         assert_eq!(error.to_string(), "invalid log filter \"weir=loud\"");
+    }
+
+    #[test]
+    fn a_field_can_neither_drive_the_terminal_nor_forge_a_line() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let logs = tracing_subscriber::fmt().with_ansi(false).with_writer(file.reopen().unwrap());
+        tracing::subscriber::with_default(logs.fmt_fields(EscapedFields).finish(), || {
+            tracing::error!(name = %"\x1b[2J\nforged", "failed");
+        });
+        let log = std::fs::read_to_string(file.path()).unwrap();
+        assert!(log.ends_with("failed name=\\u{1b}[2J\\nforged\n"), "{log:?}");
     }
 
     #[test]

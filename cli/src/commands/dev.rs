@@ -28,7 +28,7 @@ use crate::args::heading;
 use crate::args::listen::ListenArguments;
 use crate::error::CliError;
 use crate::process::{Process, print_line, print_ready};
-use crate::{assemble, client_kubeconfig};
+use crate::{assemble, client_kubeconfig, output};
 
 /// Events that the simulated cluster retains: at least several minutes at the default rate.
 const RETAINED_EVENTS: usize = 50_000;
@@ -356,7 +356,7 @@ fn authorizers_flag(authorizers: UpstreamAuthorizers) -> [String; 2] {
 
 /// Prints example commands to run in another terminal.
 fn print_examples(address: SocketAddr, kubeconfig: &Path, backend: &Backend) {
-    let kubectl = format!("kubectl --kubeconfig {}", kubeconfig.display());
+    let kubectl = format!("kubectl --kubeconfig {}", output::shell_word(kubeconfig));
     let curl = format!("curl -sk -H 'Authorization: Bearer {TOKEN}'");
     print_line("\nin another terminal:\n");
     print_line(&format!("  {kubectl} get pods -A --watch"));

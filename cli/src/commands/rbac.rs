@@ -105,8 +105,8 @@ async fn resolve(arguments: &RbacArguments) -> Result<BTreeSet<GroupResource>, C
             Err(unknown) => {
                 let resource = unknown.assumed_or_error("--mirror")?;
                 let GroupResource { group, resource: plural } = &resource;
-                print_warning(&format!(
-                    "--mirror: taking {plural} as a plural in the group {group}: {unknown}"
+                output::note(&format!(
+                    "weir: warning: --mirror: taking {plural} as a plural in the group {group}: {unknown}"
                 ));
                 resources.insert(resource);
             }
@@ -125,11 +125,6 @@ async fn load_upstream(arguments: &RbacArguments) -> Result<Result<Upstream, Str
         }
         loaded => Ok(loaded.map_err(|error| error.to_string())),
     }
-}
-
-#[expect(clippy::print_stderr, reason = "stdout is for the manifests, and the command has no log")]
-fn print_warning(text: &str) {
-    eprintln!("weir: warning: {text}");
 }
 
 impl FromStr for ServiceAccount {

@@ -73,7 +73,7 @@ pub(crate) async fn route(arguments: RouteArguments) -> Result<(), CliError> {
     if documents.iter_mut().any(|document| !document.workloads().is_empty()) {
         Box::pin(route_documents(&arguments, &mut documents)).await?;
     }
-    output::print(&manifests::print(&documents)).map(drop)
+    output::print_documents(&manifests::print(&documents)).map(drop)
 }
 
 fn read(path: &Path) -> anyhow::Result<Vec<Document>> {
@@ -177,19 +177,17 @@ async fn namespace_mode(connection: &Connection, name: &str) -> Result<Option<Mo
     }
 }
 
-#[expect(clippy::print_stderr, reason = "standard output has the manifests")]
 fn report(name: &str, outcome: &Outcome) {
-    match outcome {
-        Outcome::Routed(mode) => eprintln!("{name}: routed, {}", mode.as_str()),
-        Outcome::LeftAlone(reason) => eprintln!("{name}: not routed: {reason}"),
-        Outcome::Off => eprintln!("{name}: not routed: its label {LABEL} is off"),
+    let text = match outcome {
+        Outcome::Routed(mode) => format!("routed, {}", mode.as_str()),
+        Outcome::LeftAlone(reason) => format!("not routed: {reason}"),
+        Outcome::Off => format!("not routed: its label {LABEL} is off"),
         Outcome::Unlabelled => {
-            eprintln!(
-                "{name}: unchanged: give its pod template or its namespace the label {LABEL}, or use --mode"
-            );
+            format!("unchanged: give its pod template or its namespace the label {LABEL}, or use --mode")
         }
         Outcome::NotUnderstood => {
-            eprintln!("{name}: unchanged: a field has an unexpected type; in YAML, \"off\" needs its quotes");
+            "unchanged: a field has an unexpected type; in YAML, \"off\" needs its quotes".to_owned()
         }
-    }
+    };
+    output::note(&format!("{name}: {text}"));
 }

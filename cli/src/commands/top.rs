@@ -24,8 +24,6 @@ Examples:
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 /// The operations that the text shows for each client. JSON has all that the server reports.
 const SHOWN_OPERATIONS: usize = 3;
-/// Moves a terminal's cursor to the top and clears the screen.
-const CLEAR_SCREEN: &str = "\x1b[H\x1b[J";
 
 /// Arguments of `weir top`.
 #[derive(Debug, Args)]
@@ -60,12 +58,12 @@ pub(crate) async fn top(arguments: &TopArguments) -> Result<(), CliError> {
         let mut report: TopReport = arguments.report.fetch("/top").await?;
         sort(&mut report, arguments.sort_by);
         report.clients.truncate(arguments.limit.into());
-        let text = match arguments.report.output {
-            OutputFormat::Text if arguments.watch => redraw(&render(&report)),
-            OutputFormat::Text => render(&report),
-            OutputFormat::Json => output::json(&report),
+        let has_reader = match arguments.report.output {
+            OutputFormat::Text if arguments.watch => redraw(&render(&report))?,
+            OutputFormat::Text => output::print(&render(&report))?,
+            OutputFormat::Json => output::print(&output::json(&report))?,
         };
-        if !output::print(&text)? || !arguments.watch {
+        if !has_reader || !arguments.watch {
             return Ok(());
         }
         tokio::time::sleep(WATCH_INTERVAL).await;
@@ -141,14 +139,14 @@ fn describe(operation: &Operation) -> String {
 }
 
 /// In a terminal, replaces the screen with as much of `text` as fits. Elsewhere, appends it.
-fn redraw(text: &str) -> String {
+fn redraw(text: &str) -> Result<bool, CliError> {
     let Some((Width(width), Height(height))) = terminal_size().filter(|_| std::io::stdout().is_terminal())
     else {
-        return format!("{text}\n");
+        return output::print(&format!("{text}\n"));
     };
     let lines = text.lines().take(usize::from(height).saturating_sub(1));
     let lines = lines.flat_map(|line| line.chars().take(width.into()).chain(['\n']));
-    CLEAR_SCREEN.chars().chain(lines).collect()
+    output::print_screen(&lines.collect::<String>())
 }
 
 #[cfg(test)]

@@ -14,6 +14,8 @@ mod docs;
 #[cfg(test)]
 mod drain;
 #[cfg(test)]
+mod escaping;
+#[cfg(test)]
 mod logging;
 #[cfg(test)]
 mod memory;

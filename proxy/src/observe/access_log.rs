@@ -5,6 +5,7 @@
 use std::borrow::Cow;
 
 use tracing::info;
+use weir_daemon::escape;
 use weir_daemon::telemetry::ACCESS_LOG_TARGET;
 
 use super::record::{RequestRecord, RequestSink, Stage};
@@ -43,17 +44,5 @@ impl RequestSink for AccessLog {
 /// A text from the client, or `None` if it is empty. Both log formats quote it, but JSON leaves some control
 /// characters and all changes of writing direction as they are, and a terminal would obey them.
 fn field(text: &str) -> Option<Cow<'_, str>> {
-    let is_invisible =
-        |character: char| !matches!(character, ' '..='~') && character.escape_debug().len() > 1;
-    if !text.contains(is_invisible) {
-        return (!text.is_empty()).then_some(Cow::Borrowed(text));
-    }
-    let mut escaped = String::new();
-    for character in text.chars() {
-        match is_invisible(character) {
-            true => escaped.extend(character.escape_debug()),
-            false => escaped.push(character),
-        }
-    }
-    Some(Cow::Owned(escaped))
+    (!text.is_empty()).then(|| escape::line(text))
 }

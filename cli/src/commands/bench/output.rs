@@ -6,8 +6,10 @@ use clap::Args;
 use weir_bench::measure::Endpoints;
 use weir_bench::report::Report;
 use weir_bench::{Document, Requirement};
+use weir_daemon::escape;
 
 use crate::error::CliError;
+use crate::output;
 use crate::output_file::{self, Content};
 use crate::process::{print_line, reserve_stdout};
 
@@ -66,19 +68,17 @@ impl OutputArguments {
             print_line(&document.text());
         }
         if let Some(path) = &self.json {
-            let text = serde_json::to_string_pretty(&document);
-            let text = text.map_err(|error| CliError::failed("serialize the report", error))?;
-            output_file::write(path, &(text + "\n"), Content::Report)
+            output_file::write(path, &output::json(&document), Content::Report)
                 .map_err(|error| unwritable("--json", path, &error))?;
         }
         if let Some(path) = &self.html {
-            output_file::write(path, &document.html(), Content::Report)
+            output_file::write(path, &escape::lines(&document.html()), Content::Report)
                 .map_err(|error| unwritable("--html", path, &error))?;
         }
         measured?;
         match document.misses().as_slice() {
             [] => document.invalidity().map_or(Ok(()), |reason| Err(CliError::InvalidResults(reason))),
-            misses => Err(CliError::Unmet(misses.join("\n"))),
+            misses => Err(CliError::Unmet(misses.to_vec())),
         }
     }
 }

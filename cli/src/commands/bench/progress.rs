@@ -1,11 +1,12 @@
 //! Progress lines on stderr: one when a step of the run begins, and more while it lasts.
 
-use std::io::{Write, stderr};
 use std::pin::pin;
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
+
+use crate::output;
 
 /// The longest time without a line.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(20);
@@ -51,9 +52,8 @@ impl Progress {
                 () = sleep(REPEAT_INTERVAL) => {}
                 result = &mut work => return result,
             }
-            let line =
-                format!("[{:4} s] {prefix}{}\n", self.started.elapsed().as_secs(), *self.step.borrow());
-            let _ = stderr().write_all(line.as_bytes());
+            let line = format!("[{:4} s] {prefix}{}", self.started.elapsed().as_secs(), *self.step.borrow());
+            output::note(&line);
         }
     }
 }

@@ -4,6 +4,7 @@ use std::error::Error;
 use std::fmt::{self, Display, Formatter};
 
 use serde::Serialize;
+use weir_daemon::escape;
 
 use crate::error::CliError;
 use crate::permissions::PolicyRule;
@@ -109,7 +110,7 @@ impl Check {
 
     /// A remedy is never cut, since it may be a command.
     pub(super) fn with_remedy(self, remedy: impl Display) -> Self {
-        Self { remedy: Some(escape(remedy.to_string().chars())), ..self }
+        Self { remedy: Some(escape::line(&remedy.to_string()).into_owned()), ..self }
     }
 
     pub(super) fn with_rule(self, rule: PolicyRule) -> Self {
@@ -159,20 +160,9 @@ pub(super) fn causes(error: &(dyn Error + 'static)) -> String {
     causes.join(": ")
 }
 
+/// Keeps a server's text on one line, so that it cannot forge a check.
 fn printable(text: &impl Display) -> String {
-    escape(text.to_string().chars().take(MAX_CHARACTERS))
-}
-
-/// Escapes control characters, with which a server could forge a line or drive the terminal.
-fn escape(text: impl Iterator<Item = char>) -> String {
-    let mut escaped = String::new();
-    for character in text {
-        match character.is_control() {
-            true => escaped.extend(character.escape_default()),
-            false => escaped.push(character),
-        }
-    }
-    escaped
+    escape::line(&text.to_string().chars().take(MAX_CHARACTERS).collect::<String>()).into_owned()
 }
 
 #[cfg(test)]
