@@ -16,12 +16,14 @@ use h2::{Ping, PingPong};
 use http::Uri;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::net::lookup_host;
 use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
 use tokio_util::io::InspectReader;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
+use weir_daemon::listener::is_loopback;
 use weir_daemon::{Lifecycle, SocketOptions, Stream, TaskExecutor};
 use weir_proto::limits::{
     CONNECTION_WINDOW_BYTES, MAX_FRAME_BYTES, SNAPSHOT_CONNECTION_WINDOW_BYTES, SNAPSHOT_FRAME_BYTES,
@@ -64,6 +66,12 @@ pub enum DialError {
         #[source]
         source: io::Error,
     },
+    /// The address is not loopback, and there are no peer certificates.
+    #[error("{address} is not on loopback, so it needs --peer-ca, --peer-cert and --peer-key")]
+    NotLoopback {
+        /// The dialed address.
+        address: String,
+    },
     /// The TLS handshake failed: the server has no shard node certificate from the peer CA, or uses another
     /// protocol.
     #[error("TLS handshake with {address} failed")]
@@ -101,7 +109,7 @@ pub enum DialError {
 }
 
 impl Dialer {
-    /// Creates a dialer. Without `tls` it uses plaintext HTTP/2.
+    /// Creates a dialer. Without `tls` it uses plaintext HTTP/2, and dials only loopback addresses.
     pub fn new(tls: Option<PeerTls>, lifecycle: Lifecycle) -> Self {
         Self { tls, lifecycle }
     }
@@ -162,7 +170,11 @@ impl Dialer {
         let connect_failed = |source| DialError::Connect { address: address.to_owned(), source };
         let refused = |source| DialError::Refused { address: address.to_owned(), source };
         let set_options = |socket: &_| SocketOptions::for_peers().apply(socket);
-        let stream = Stream::connect(address, set_options).await.map_err(connect_failed)?;
+        let addresses: Vec<_> = lookup_host(address).await.map_err(connect_failed)?.collect();
+        if self.tls.is_none() && !addresses.iter().copied().all(is_loopback) {
+            return Err(DialError::NotLoopback { address: address.to_owned() });
+        }
+        let stream = Stream::connect(addresses.as_slice(), set_options).await.map_err(connect_failed)?;
         let failed = |source| DialError::Handshake { address: address.to_owned(), source };
         let mut stream = match &self.tls {
             // The buffer holds the first byte. All later reads bypass it.

@@ -3,7 +3,7 @@
 //!
 //! The transport only authenticates. Each service reads the [`Caller`] from the request's extensions and
 //! authorizes it. Identity comes only from the connection's certificate, never from the request. Without
-//! certificates, the server listens only on loopback and trusts every local process.
+//! certificates, as with `--peer-plaintext`, all connections stay on loopback, and the server trusts every local process.
 
 mod caller;
 pub mod certs;

@@ -6,8 +6,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use clap::builder::BoolishValueParser;
 use http::Uri;
 use weir_daemon::Lifecycle;
+use weir_daemon::listener::is_loopback;
 use weir_peer::PeerFiles;
 use weir_peer::members::{Members, NodeAddress, StaticNode, SystemResolver};
 use weir_shard_node::TickNamespace;
@@ -71,7 +73,8 @@ pub(crate) struct FeedArguments {
 /// Options for mutual TLS between weir's processes.
 #[derive(Debug, Args)]
 pub(crate) struct PeerArguments {
-    /// PEM file with the CA of shard nodes and proxies. Without it, a shard node listens on loopback only.
+    /// PEM file with the CA of shard nodes and proxies. Shard nodes and proxies need it, with --peer-cert and
+    /// --peer-key.
     #[arg(long, value_name = "FILE", requires_all = ["peer_cert", "peer_key"])]
     #[arg(help_heading = heading::PEER_TLS)]
     peer_ca: Option<PathBuf>,
@@ -83,6 +86,11 @@ pub(crate) struct PeerArguments {
     #[arg(long, value_name = "FILE", requires_all = ["peer_ca", "peer_cert"])]
     #[arg(help_heading = heading::PEER_TLS)]
     peer_key: Option<PathBuf>,
+    /// For tests and benchmarks: without peer certificates, use plain text on loopback. Every user of this machine
+    /// can then read all mirrors.
+    #[arg(long, env = "WEIR_PEER_PLAINTEXT", hide_env_values = true, value_parser = BoolishValueParser::new())]
+    #[arg(help_heading = heading::PEER_TLS)]
+    peer_plaintext: bool,
 }
 
 /// Options of every long-running command.
@@ -176,6 +184,27 @@ impl PeerArguments {
     /// The certificates and the key that weir reads.
     pub(crate) fn paths(&self) -> impl Iterator<Item = &PathBuf> {
         [&self.peer_ca, &self.peer_cert, &self.peer_key].into_iter().flatten()
+    }
+
+    /// Fails without peer certificates, unless plain text is allowed and no node is known to be on another machine. The
+    /// dialer checks the addresses of names.
+    pub(crate) fn require_protection(&self, nodes: &NodesArguments) -> Result<(), CliError> {
+        if self.peer_ca.is_some() {
+            return Ok(());
+        }
+        let mut addresses = nodes.node.iter().filter_map(|node| node.address.as_str().parse().ok());
+        let problem = match (self.peer_plaintext, addresses.find(|address| !is_loopback(*address))) {
+            (true, None) => return Ok(()),
+            (true, Some(address)) => {
+                format!("--peer-plaintext works on loopback only, and not with {address}")
+            }
+            (false, _) => {
+                "without peer certificates, every user of this machine could read all mirrors".to_owned()
+            }
+        };
+        Err(CliError::Usage(format!(
+            "{problem}; create certificates with `weir certs`, and pass --peer-ca, --peer-cert and --peer-key"
+        )))
     }
 
     /// The peer TLS files, if they are configured.

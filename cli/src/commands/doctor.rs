@@ -50,7 +50,7 @@ Examples:
     --server-name weir.weir.svc -o json";
 
 /// The flags of `weir serve` that no check depends on. They are accepted, but left out of the help.
-const UNCHECKED: [&str; 26] = [
+const UNCHECKED: [&str; 27] = [
     "access_log",
     "audit_log_maxbackup",
     "audit_log_maxsize",
@@ -68,6 +68,7 @@ const UNCHECKED: [&str; 26] = [
     "max_connections",
     "max_event_delay",
     "memory_limit",
+    "peer_plaintext",
     "proof_limit",
     "recheck_interval",
     "recheck_limit",

@@ -20,8 +20,9 @@ const DEFAULT_REPLICA_BYTES: u64 = 1 << 30;
 
 const EXAMPLES: &str = "\
 Examples:
-  # Serve clients from two shard nodes on this machine.
-  weir proxy --node 0/2=127.0.0.1:7000 --node 1/2=127.0.0.1:7001 --write-kubeconfig ~/.kube/weir.kubeconfig
+  # Serve clients from two shard nodes on this machine, with their files from weir certs.
+  weir proxy --node 0/2=127.0.0.1:7000 --node 1/2=127.0.0.1:7001 --write-kubeconfig ~/.kube/weir.kubeconfig \\
+    --peer-ca certs/ca.crt --peer-cert certs/proxy.crt --peer-key certs/proxy.key
 
   # Run in a pod, and find the shard nodes through a headless Service.
   weir proxy --in-cluster --nodes-dns weir-shards.weir.svc:7443 --shards 2 \\
@@ -52,6 +53,7 @@ pub(crate) struct ProxyArguments {
 pub(crate) async fn proxy(arguments: ProxyArguments) -> Result<(), CliError> {
     let ProxyArguments { nodes, peers, upstream, listen, routing, local_replica_memory } = arguments;
     let budget = replica_budget(local_replica_memory, memory::effective_limit(listen.common.memory_limit))?;
+    peers.require_protection(&nodes)?;
     client_kubeconfig::prepare(&listen);
     let process = Process::init("proxy", &listen.common)?;
     client_kubeconfig::protect(&listen, peers.paths())?;

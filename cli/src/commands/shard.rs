@@ -26,7 +26,9 @@ use crate::process::{Process, memory, print_line};
 const EXAMPLES: &str = "\
 Examples:
   # Hold the first of two shards on this machine.
-  weir shard --shard 0/2 --listen 127.0.0.1:7000 --node 0/2=127.0.0.1:7000 --node 1/2=127.0.0.1:7001
+  weir certs --out certs --shards 2
+  weir shard --shard 0/2 --listen 127.0.0.1:7000 --node 0/2=127.0.0.1:7000 --node 1/2=127.0.0.1:7001 \\
+    --peer-ca certs/ca.crt --peer-cert certs/shard-0.crt --peer-key certs/shard-0.key
 
   # Run in a pod, and find the other nodes through a headless Service.
   weir shard --in-cluster --shard 0/2 --listen 0.0.0.0:7443 --advertise 10.0.0.7:7443 \\
@@ -40,7 +42,7 @@ pub(crate) struct ShardArguments {
     /// Shard that this node holds: 0/4 is the first of four.
     #[arg(long, value_name = "I/N", value_parser = parse_shard)]
     shard: ShardPosition,
-    /// Address for proxies and other nodes. Addresses other than loopback need --peer-cert.
+    /// Address for proxies and other nodes.
     #[arg(long, value_name = "ADDRESS:PORT", value_parser = parse::listen_address)]
     listen: SocketAddr,
     /// This node's address exactly as the others find it in --node or --nodes-dns. Defaults to the --listen
@@ -71,6 +73,7 @@ pub(crate) async fn shard(arguments: ShardArguments) -> Result<(), CliError> {
     let ShardArguments { shard: ShardPosition { index, count }, listen, advertise, nodes, peers, .. } =
         arguments;
     let ShardArguments { upstream, feeds, common, .. } = arguments;
+    peers.require_protection(&nodes)?;
     let process = Process::init("shard", &common)?;
     let lifecycle = process.lifecycle.clone();
     let tls = assemble::peer_tls(&process, peers, Caller::Shard { index, count })?;

@@ -34,7 +34,7 @@ impl Running {
     /// Starts a subcommand with trace logging.
     pub(crate) fn run(command: &str, name: &str, flags: &[&str]) -> Self {
         Self::spawn(command, name, |command| {
-            command.args(flags).env("WEIR_LOG", "trace");
+            command.args(flags).env("WEIR_LOG", "trace").env("WEIR_PEER_PLAINTEXT", "true");
         })
     }
 

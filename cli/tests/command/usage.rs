@@ -41,7 +41,7 @@ pub(crate) fn weir(arguments: &[&str]) -> Command {
     let mut command = Command::cargo_bin("weir").unwrap();
     command.args(arguments).env_remove("KUBECONFIG").env("HOME", "/nonexistent").timeout(LIMIT);
     // In a pod, weir would otherwise find the cluster that runs the tests.
-    command.env_remove("KUBERNETES_SERVICE_HOST");
+    command.env_remove("KUBERNETES_SERVICE_HOST").env_remove("WEIR_PEER_PLAINTEXT");
     command
 }
 
@@ -191,6 +191,22 @@ fn wrong_flags_are_named() {
 }
 
 #[test]
+fn shard_nodes_and_proxies_need_certificates_or_the_consent_to_plain_text_on_loopback() {
+    let remedy = ["`weir certs`", "--peer-ca", "--peer-cert", "--peer-key"];
+    for command in [&["shard", "--shard", "0/1", "--listen", "127.0.0.1:0"][..], &["proxy"]] {
+        let local = [command, &["--node", "0/1=127.0.0.1:9"]].concat();
+        assert_usage_error(&local, &remedy);
+        assert_usage_error(&[command, &["--node", "0/1=0.0.0.0:9", "--peer-plaintext"]].concat(), &remedy);
+        // With the consent, the start gets as far as the missing kubeconfig.
+        assert_usage_error(&[&local[..], &["--peer-plaintext"]].concat(), &["--kubeconfig"]);
+        for (value, expected) in [("true", "--kubeconfig"), ("false", "`weir certs`")] {
+            let output = weir(&local).env("WEIR_PEER_PLAINTEXT", value).output().unwrap();
+            assert!(String::from_utf8(output.stderr).unwrap().contains(expected), "{value}");
+        }
+    }
+}
+
+#[test]
 fn a_kubeconfig_that_cannot_be_used_is_named_in_one_sentence() {
     let directory = Directory::new("kubeconfig");
     assert_usage_error(&["serve", "--kubeconfig", "/nonexistent/config"], &["/nonexistent/config"]);
@@ -266,6 +282,7 @@ fn process_retries_an_unreachable_upstream_and_exits_on_sigterm() {
         let mut child = std::process::Command::new(assert_cmd::cargo::cargo_bin("weir"))
             .args([command, "--kubeconfig", &from, "--listen", "127.0.0.1:0", "--mirror", "deployments.apps"])
             .args(own)
+            .env("WEIR_PEER_PLAINTEXT", "true")
             .stderr(Stdio::piped())
             .spawn()
             .unwrap();

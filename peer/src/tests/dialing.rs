@@ -18,6 +18,14 @@ fn plain() -> Dialer {
 }
 
 #[tokio::test]
+async fn plain_text_is_dialed_only_on_loopback() {
+    // A dial of the unspecified address would stay on this machine.
+    let address = format!("0.0.0.0:{}", weir_daemon::closed_port().unwrap().port());
+    let failed = with_timeout(plain().connect(&address)).await.unwrap_err();
+    assert!(matches!(failed, DialError::NotLoopback { .. }), "{failed:?}");
+}
+
+#[tokio::test]
 async fn closed_port_fails_with_connect_error() {
     let address = weir_daemon::closed_port().unwrap().to_string();
     let failed = with_timeout(plain().connect(&address)).await.unwrap_err();

@@ -281,6 +281,10 @@ func (c *Cluster) WeirCommand(ctx context.Context, args ...string) *exec.Cmd {
 	return exec.CommandContext(ctx, WeirBinary(), args...)
 }
 
+// PeerPlaintext is the entry of the environment with which shard nodes and proxies start without peer certificates. Unlike
+// the flag, it also suits a released binary.
+const PeerPlaintext = "WEIR_PEER_PLAINTEXT=true"
+
 // WeirBinary is the binary under test: WEIR_BIN, or the last build of `make test-all`.
 func WeirBinary() string {
 	target := cmp.Or(os.Getenv("CARGO_TARGET_DIR"), filepath.Join(os.Getenv("HOME"), ".cache/weir-target"))

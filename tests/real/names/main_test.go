@@ -91,7 +91,7 @@ func pki(name string) string { return filepath.Join(plane.Dir, "pki", name) }
 // weir returns a command that finds no kubeconfig by itself.
 func weir(ctx context.Context, args ...string) *exec.Cmd {
 	command := plane.WeirCommand(ctx, args...)
-	command.Env = []string{"HOME=" + plane.Dir}
+	command.Env = []string{"HOME=" + plane.Dir, cluster.PeerPlaintext}
 	return command
 }
 

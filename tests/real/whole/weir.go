@@ -76,7 +76,7 @@ func (c *Cluster) InstallWeir(ctx context.Context, setup Setup) error {
 	}
 	for n := range setup.Shards * shardReplicas {
 		args := append(c.commonArguments(), "--shard", c.shardOf(n), "--listen", shardAddress(n))
-		if _, err := c.StartProcess(Weir, fmt.Sprint("weir-shard-", n), exec.Command(cluster.WeirBinary(), append([]string{"shard"}, args...)...)); err != nil {
+		if _, err := c.StartProcess(Weir, fmt.Sprint("weir-shard-", n), weirCommand(append([]string{"shard"}, args...))); err != nil {
 			return err
 		}
 	}
@@ -125,7 +125,7 @@ func (c *Cluster) StartWeirs(ctx context.Context) error {
 	var started []weirPod
 	for range c.setup.Servers - len(c.weirs) {
 		address := weirAddress(c.weirsSoFar)
-		process, err := c.StartProcess(Weir, fmt.Sprint("weir-", c.weirsSoFar), exec.Command(cluster.WeirBinary(), c.serverArguments(address)...))
+		process, err := c.StartProcess(Weir, fmt.Sprint("weir-", c.weirsSoFar), weirCommand(c.serverArguments(address)))
 		if err != nil {
 			return err
 		}
@@ -183,6 +183,12 @@ func (c *Cluster) serverArguments(address string) []string {
 	}
 	return append(args, "--client-ca-file", c.Plane.PKIFile("ca.crt"),
 		"--proxy-client-cert-file", c.file("front-proxy.crt"), "--proxy-client-key-file", c.file("front-proxy.key"))
+}
+
+func weirCommand(args []string) *exec.Cmd {
+	command := exec.Command(cluster.WeirBinary(), args...)
+	command.Env = append(os.Environ(), cluster.PeerPlaintext)
+	return command
 }
 
 func (c *Cluster) shardOf(node int) string {

@@ -70,6 +70,7 @@ impl Server {
         let mut command = Command::new(assert_cmd::cargo::cargo_bin("weir"));
         command.args(arguments).args(["--kubeconfig", kubeconfig, "--mirror", "configmaps"]);
         command.args(["--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--memory-limit", "1Gi"]);
+        command.env("WEIR_PEER_PLAINTEXT", "true");
         let child = command.env("WEIR_LOG", "error").stdout(Stdio::piped()).spawn().unwrap();
         let mut server = Self { child, admin: String::new(), address: String::new() };
         let lines = server.stdout_lines();
