@@ -129,6 +129,9 @@ async fn load_first_mirrors(
     let preloads = async { mirrors.load_preloads().await.map_err(|error| preloaded.explain(error)) };
     let of_siblings = async {
         if let Some(name) = &listen.siblings {
+            if let Some(monitor) = &process.monitor {
+                monitor.attach_siblings(name.clone());
+            }
             crate::siblings::load_mirrors(name, mirrors, &process.readiness).await;
         }
         Ok(())

@@ -12,6 +12,7 @@ mod requests;
 mod sketch;
 
 use std::cmp::Reverse;
+use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -21,6 +22,7 @@ use serde::Serialize;
 use tokio::time::MissedTickBehavior;
 use weir_daemon::admin::AdminRoute;
 use weir_daemon::{Lifecycle, Readiness, Retried};
+use weir_peer::members::NodeAddress;
 use weir_proxy::{Authorizer, Observer, RequestSink};
 use weir_upstream::{Purpose, Upstream};
 
@@ -66,6 +68,7 @@ pub(crate) struct Monitor {
     mirrors: OnceLock<(MirrorOwner, Upstream)>,
     memory: OnceLock<Box<dyn Fn() -> Memory + Send + Sync>>,
     handler: OnceLock<(Observer, Authorizer)>,
+    siblings: OnceLock<NodeAddress>,
 }
 
 impl Monitor {
@@ -91,6 +94,7 @@ impl Monitor {
             mirrors: OnceLock::new(),
             memory: OnceLock::new(),
             handler: OnceLock::new(),
+            siblings: OnceLock::new(),
         });
         let record = |monitor: &Self| {
             let sample = monitor.sample();
@@ -105,10 +109,12 @@ impl Monitor {
     pub(crate) fn routes(self: &Arc<Self>) -> Vec<AdminRoute> {
         let files = FILES
             .map(|(path, content_type, text)| AdminRoute::new(path, content_type, move || text.to_owned()));
+        let monitor = self.clone();
         let reports = [
             self.json_route("/status", Self::status),
             self.json_route("/history", Self::history),
-            self.json_route("/addresses", Self::addresses),
+            self.json_route("/addresses", Self::addresses)
+                .loopback_and_siblings_only(move |peer| monitor.is_sibling(peer)),
             self.json_route("/top", Self::top).loopback_only(),
         ];
         files.into_iter().chain(reports).collect()
@@ -132,6 +138,15 @@ impl Monitor {
     /// Attaches the measurement of memory, in a process with a limit.
     pub(crate) fn attach_memory(&self, measure: impl Fn() -> Memory + Send + Sync + 'static) {
         self.memory.get_or_init(|| Box::new(measure));
+    }
+
+    /// Attaches the name of `--siblings`, whose addresses may read `/addresses`.
+    pub(crate) fn attach_siblings(&self, name: NodeAddress) {
+        self.siblings.get_or_init(|| name);
+    }
+
+    fn is_sibling(&self, peer: IpAddr) -> bool {
+        self.siblings.get().is_some_and(|name| crate::siblings::includes(name, peer))
     }
 
     fn json_route<T: Serialize + 'static>(

@@ -1,10 +1,10 @@
-//! Starts the mirrors that the other processes behind the same Service hold, so that their clients can move here.
+//! Finds the other processes behind the same Service, and starts their mirrors, so that their clients can move here.
 //!
 //! The names come from `/status`, which is plain HTTP without authentication. So they are only a hint: they pass the
 //! same rules as a request, and no failure here keeps the process from becoming ready.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -52,6 +52,12 @@ pub(crate) async fn load_mirrors(name: &NodeAddress, mirrors: &Arc<Mirrors>, rea
         );
     }
     check.complete();
+}
+
+/// Whether `name` resolves to `peer` now: the address of a pod that has gone may be another pod's. It blocks.
+pub(crate) fn includes(name: &NodeAddress, peer: IpAddr) -> bool {
+    let siblings = name.as_str().to_socket_addrs();
+    siblings.is_ok_and(|mut siblings| siblings.any(|sibling| sibling.ip().to_canonical() == peer))
 }
 
 /// A headless Service without ready pods has no DNS record, so a failure is the usual case at the first start.
@@ -106,6 +112,13 @@ mod tests {
     fn parse([resource, version, encoding, state]: [&str; 4]) -> Option<MirrorId> {
         let mirror = json!({"resource": resource, "version": version, "encoding": encoding, "state": state});
         mirror_id(&serde_json::from_value(mirror).unwrap())
+    }
+
+    #[test]
+    fn only_an_address_of_the_name_is_a_sibling() {
+        let name = "localhost:9090".parse().unwrap();
+        assert!(includes(&name, [127, 0, 0, 1].into()));
+        assert!(!includes(&name, [192, 0, 2, 1].into()));
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! The admin server: `/livez`, `/readyz`, `/metrics` and the process's [`AdminRoute`]s over plain HTTP/1.1.
 //!
-//! Requests are not authenticated, so a route that names users must be [`AdminRoute::loopback_only`]. Kubelet
-//! probes do not come from loopback, so the port may have any address.
+//! Requests are not authenticated, so a route that names users must be [`AdminRoute::loopback_only`], and one
+//! that names their addresses [`AdminRoute::loopback_and_siblings_only`]. Kubelet probes do not come from loopback,
+//! so the port may have any address.
 //!
 //! The server outlives the rest of the process, so that it can report a drain and help to diagnose one that
 //! hangs. Its tasks therefore have their own [`Lifecycle`], and [`Admin::shutdown`] is called after

@@ -38,7 +38,7 @@ pub(crate) struct ListenArguments {
     #[arg(help_heading = heading::LISTENER)]
     pub(crate) drain: Duration,
     /// DNS name and admin port of the other processes that serve the same clients, such as a headless Service.
-    /// weir loads their mirrors before it reports ready, for at most 2m.
+    /// weir loads their mirrors before it reports ready, for at most 2m. They may read /addresses.
     #[arg(long, value_name = "HOST:PORT", value_parser = parse::node_address, help_heading = heading::MIRRORS)]
     pub(crate) siblings: Option<NodeAddress>,
     /// Time to wait for a freshness proof before a consistent read is passed through; at most 3s, which is

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::text::Text;
 
-/// The addresses of recent clients. Every peer may read it, so it has no users and no selectors.
+/// The addresses of recent clients. Siblings read it over plain HTTP, so it has no users and no selectors.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct AddressReport {

@@ -21,8 +21,8 @@ const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; st
     connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
     require-trusted-types-for 'script'";
 
-const LOOPBACK_ONLY: &str = "users and selectors are served only to a loopback peer that addresses the port as \
-    localhost or 127.0.0.1; use kubectl port-forward\n";
+const FORBIDDEN: &str = "this page names weir's clients; read it from loopback, as with kubectl port-forward, and \
+    address the port as localhost\n";
 
 /// An admin endpoint.
 #[derive(Clone, Copy, Debug)]
@@ -62,8 +62,10 @@ pub(super) async fn handle(
         Page::Live => text(StatusCode::OK, "ok".to_owned()),
         Page::Ready => ready(&state.readiness, request.uri().query().unwrap_or_default()),
         Page::Metrics => metrics(state, Format::negotiate(request.headers())).await,
-        Page::Route(route) if route.admits(peer, request.headers()) => document(state, route).await,
-        Page::Route(_) => text(StatusCode::FORBIDDEN, LOOPBACK_ONLY.to_owned()),
+        Page::Route(route) => match route.admits(peer, request.headers(), &state.pages).await {
+            true => document(state, route).await,
+            false => text(StatusCode::FORBIDDEN, FORBIDDEN.to_owned()),
+        },
     }
 }
 

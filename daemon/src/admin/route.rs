@@ -7,6 +7,7 @@ use std::{
 };
 
 use http::{HeaderMap, header, uri::Authority};
+use tokio::sync::Semaphore;
 
 use crate::listener::is_loopback;
 
@@ -16,7 +17,15 @@ pub struct AdminRoute {
     pub(super) path: &'static str,
     pub(super) content_type: &'static str,
     pub(super) render: Arc<dyn Fn() -> String + Send + Sync>,
-    is_loopback_only: bool,
+    audience: Audience,
+}
+
+/// The peers that may read a document.
+#[derive(Clone)]
+enum Audience {
+    Everybody,
+    Loopback,
+    LoopbackAndSiblings(Arc<dyn Fn(IpAddr) -> bool + Send + Sync>),
 }
 
 impl AdminRoute {
@@ -26,18 +35,49 @@ impl AdminRoute {
         content_type: &'static str,
         render: impl Fn() -> String + Send + Sync + 'static,
     ) -> Self {
-        Self { path, content_type, render: Arc::new(render), is_loopback_only: false }
+        Self { path, content_type, render: Arc::new(render), audience: Audience::Everybody }
     }
 
     /// Responds with 403 unless both the peer's address and the `Host` header are loopback.
     #[must_use]
     pub fn loopback_only(self) -> Self {
-        Self { is_loopback_only: true, ..self }
+        Self { audience: Audience::Loopback, ..self }
     }
 
-    /// Whether a request may read the document.
-    pub(super) fn admits(&self, peer: SocketAddr, headers: &HeaderMap) -> bool {
-        !self.is_loopback_only || (is_loopback(peer) && has_loopback_host(headers))
+    /// Like [`Self::loopback_only`], but a loopback peer may also have a pod's name as its `Host`, and another peer is
+    /// served if `is_sibling` accepts its address. `is_sibling` runs on a blocking thread.
+    #[must_use]
+    pub fn loopback_and_siblings_only(
+        self,
+        is_sibling: impl Fn(IpAddr) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        Self { audience: Audience::LoopbackAndSiblings(Arc::new(is_sibling)), ..self }
+    }
+
+    /// Whether a request may read the document. `threads` bounds the blocking threads.
+    pub(super) async fn admits(
+        &self,
+        peer: SocketAddr,
+        headers: &HeaderMap,
+        threads: &Arc<Semaphore>,
+    ) -> bool {
+        match &self.audience {
+            Audience::Everybody => true,
+            Audience::Loopback => is_loopback(peer) && host(headers).as_ref().is_some_and(is_loopback_host),
+            Audience::LoopbackAndSiblings(_) if is_loopback(peer) => {
+                host(headers).is_some_and(|host| is_loopback_host(&host) || is_pod_name(&host))
+            }
+            Audience::LoopbackAndSiblings(is_sibling) => {
+                let is_sibling = Arc::clone(is_sibling);
+                let permit = Arc::clone(threads).acquire_owned().await;
+                // The permit goes with the work, which continues if the connection is closed.
+                let work = move || {
+                    let _permit = permit;
+                    is_sibling(peer.ip().to_canonical())
+                };
+                tokio::task::spawn_blocking(work).await.unwrap_or(false)
+            }
+        }
     }
 }
 
@@ -47,13 +87,21 @@ impl fmt::Debug for AdminRoute {
     }
 }
 
+fn host(headers: &HeaderMap) -> Option<Authority> {
+    let mut hosts = headers.get_all(header::HOST).iter();
+    let (Some(host), None) = (hosts.next(), hosts.next()) else { return None };
+    Authority::try_from(host.as_bytes()).ok()
+}
+
 /// A web site that points its own name at 127.0.0.1 reaches this port from the operator's browser, which is a
 /// loopback peer. Only the `Host` header gives it away.
-fn has_loopback_host(headers: &HeaderMap) -> bool {
-    let mut hosts = headers.get_all(header::HOST).iter();
-    let (Some(host), None) = (hosts.next(), hosts.next()) else { return false };
-    let Ok(authority) = Authority::try_from(host.as_bytes()) else { return false };
-    let name = authority.host();
+fn is_loopback_host(host: &Authority) -> bool {
+    let name = host.host();
     let address = name.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>();
     name.eq_ignore_ascii_case("localhost") || address.is_ok_and(|ip| ip.to_canonical().is_loopback())
+}
+
+/// `weir doctor` names the pod to which it forwards a port. A web site's name has a dot, and a browser adds the port.
+fn is_pod_name(host: &Authority) -> bool {
+    !host.as_str().contains(['.', ':'])
 }

@@ -38,6 +38,8 @@ fn state() -> AdminState {
     let routes = [
         AdminRoute::new("/public", "text/html", || "for all".to_owned()),
         AdminRoute::new("/users", "application/json", || "alice".to_owned()).loopback_only(),
+        AdminRoute::new("/nodes", "application/json", || "node-1".to_owned())
+            .loopback_and_siblings_only(|peer| peer == IpAddr::from([192, 0, 2, 1]) || peer.is_loopback()),
     ];
     let metrics = Metrics::new("test", &Lifecycle::new());
     AdminState::new(Readiness::new(), metrics, routes.into())
@@ -238,6 +240,26 @@ async fn loopback_only_route_needs_a_loopback_peer_and_host() {
         assert!(response.starts_with(status), "{peer} {headers:?}: {response}");
         assert_eq!(response.contains("alice"), is_served, "{peer} {headers:?}: {response}");
         assert!(get("/public").await.ends_with("for all"), "{peer} {headers:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_route_for_siblings_is_refused_to_other_machines_and_to_web_sites() {
+    for (peer, host, is_served) in [
+        ("127.0.0.1:1", "localhost:9090", true),
+        ("127.0.0.1:1", "weir-6d4b-2xq7k", true),
+        ("192.0.2.1:1", "weir-6d4b-2xq7k", true),
+        ("[::ffff:192.0.2.1]:1", "192.0.2.9:9090", true),
+        ("192.0.2.2:1", "weir-6d4b-2xq7k", false),
+        ("192.0.2.2:1", "localhost\r\nx-forwarded-for: 192.0.2.1", false),
+        ("127.0.0.1:1", "rebound.test", false),
+        ("127.0.0.1:1", "rebound:9090", false),
+    ] {
+        let request = format!("GET /nodes HTTP/1.1\r\nhost: {host}\r\n\r\n");
+        let response = send_raw_from(peer.parse().unwrap(), request.as_bytes()).await.0;
+        let status = if is_served { "HTTP/1.1 200 " } else { "HTTP/1.1 403 " };
+        assert!(response.starts_with(status), "{peer} {host}: {response}");
+        assert_eq!(response.contains("node-1"), is_served, "{peer} {host}: {response}");
     }
 }
 

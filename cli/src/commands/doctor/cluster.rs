@@ -81,6 +81,11 @@ impl Cluster<'_> {
                 let get = async |stream| admin_client::get(stream, name, path).await;
                 port_forward::with_connection(self.upstream, &pod_path, port, get).await?
             };
+            if response.status() == StatusCode::FORBIDDEN {
+                return Err(
+                    "it serves that only to loopback and to the ready pods that its --siblings names".into(),
+                );
+            }
             let report = serde_json::from_slice(response.body());
             report.map_err(|_| BoxError::from("it has no such report, so it may run an older release"))
         };
