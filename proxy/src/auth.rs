@@ -12,7 +12,7 @@
 //! | `grants` | the open watches, and when each is reauthorized |
 //! | `local` | the local authorizer, with its indexes of RBAC objects and pods |
 //! | `tasks` | the background work |
-//! | `steps` | the requests to upstream, a local decision, the wait for a reload, a slow review, doubts about open watches, the end of an outage's grace, and user names for logs |
+//! | `steps` | the requests to upstream, a local decision, the wait for a reload, a slow review, doubts about open watches, the limits of an earlier allow, tokens after a restart, and user names for logs |
 //!
 //! weir parses a request once, and uses the result for both the review and the mirror, so the read that it
 //! serves is the read that was allowed. It passes a request through if the apiserver might read its path or
@@ -90,6 +90,8 @@ pub(crate) struct Permit {
     authentication: Option<Arc<Authentication>>,
     /// The attributes behind a local decision.
     read: Option<Attributes>,
+    /// In the grace of an outage, the time after which the caller may see no change.
+    horizon: Option<Instant>,
 }
 
 /// The reason why a request has no permit. Except for `QueueFull`, the request is passed through.
@@ -157,6 +159,11 @@ impl Permit {
         self.reason.clone()
     }
 
+    /// The time after which a change is not covered by this permit, if there is one.
+    pub(crate) fn horizon(&self) -> Option<Instant> {
+        self.horizon
+    }
+
     /// The user's name, if the decision has needed it.
     pub(crate) fn user_name(&self) -> Option<&str> {
         Some(&self.authentication.as_ref()?.identity.as_ref()?.username)
@@ -215,17 +222,15 @@ impl Authorizer {
             return Ok(permit);
         }
         let arrived_at = Instant::now();
-        let verdict = match self.decisions.cached(key, || caller_key).await {
+        let verdict = match self.cached_verdict(key, caller_key, &caller, info).await {
             Some(verdict) => verdict,
             None => self.await_review(key, &caller, parts, info, slow).boxed().await?,
         };
         if verdict.reviewed == ReviewOutcome::Allowed
             && verdict.at <= arrived_at
             && self.is_in_grace(verdict.at)
-            && self.has_grace_ended(&caller, info, verdict.at).boxed().await
         {
-            self.decisions.evict(key).boxed().await;
-            return Err(NoPermit::Unavailable);
+            return self.permit_in_grace(key, caller, caller_key, info, verdict).boxed().await;
         }
         if verdict.reviewed == ReviewOutcome::Allowed && verdict.at > arrived_at {
             self.follow_pod_of(&caller);
@@ -260,6 +265,23 @@ impl Authorizer {
         self.run_review(key, permit, slow, review).await.ok_or(NoPermit::Unavailable)
     }
 
+    /// The permit for an earlier allow that stands in for a review.
+    async fn permit_in_grace(
+        &self,
+        key: DecisionKey,
+        caller: Caller,
+        caller_key: CallerKey,
+        info: &RequestInfo,
+        verdict: Verdict,
+    ) -> Result<Permit, NoPermit> {
+        if self.has_grace_ended(&caller, info, verdict.at).await {
+            self.decisions.evict(key).await;
+            return Err(NoPermit::Unavailable);
+        }
+        let horizon = self.horizon(caller_key, &caller, info, verdict.at).await;
+        Ok(Permit { horizon, ..self.reviewed_permit(key, caller, caller_key, info, verdict).await })
+    }
+
     /// The permit for a verdict that allows the read.
     async fn reviewed_permit(
         &self,
@@ -278,6 +300,7 @@ impl Authorizer {
             caller_key,
             reason: verdict.reason,
             read: None,
+            horizon: None,
         }
     }
 
@@ -291,7 +314,8 @@ impl Authorizer {
     pub(crate) fn watch_grant(&self, permit: &Permit, info: &RequestInfo) -> WatchGrant {
         let Permit { key, allowed_at, caller, .. } = permit;
         let caller_key = permit.caller_key;
-        let mut grant = self.grants.add(*key, *allowed_at, caller_key, caller, info);
+        let mut grant =
+            self.grants.add(*key, *allowed_at, caller_key, caller, info, permit.horizon.is_none());
         // Checked after the grant is registered: a concurrent 401 either is seen here or finds the grant.
         if self.decisions.is_revoked_since(caller_key, *allowed_at) {
             self.record_revoked(usize::from(grant.revoke()), RevocationCause::Denied);

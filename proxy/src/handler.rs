@@ -281,6 +281,9 @@ impl Proxy {
         };
         let outcome = match self.serve(context, &permit).await {
             Ok(Verdict::Respond(response)) => Ok(Outcome::Respond(response)),
+            Ok(Verdict::Pass(Pass::OldAllow, admission)) => {
+                fall_back(Access::Missing(NoPermit::Unavailable), Pass::OldAllow, admission).await
+            }
             Ok(Verdict::Pass(pass, admission)) => fall_back(Access::Allowed(&permit), pass, admission).await,
             Err(status) => Err(status),
         };

@@ -73,6 +73,8 @@ pub enum Pass {
     Denied,
     /// The access review was still under way.
     SlowReview,
+    /// Upstream is unreachable, and the mirror is too far beyond the caller's last allow.
+    OldAllow,
     /// The request must be audited, and weir cannot audit it.
     Audit,
 }
@@ -125,6 +127,7 @@ impl Pass {
             Self::Impersonation => (PassReason::NoPermit, Some("Impersonation")),
             Self::Denied => (PassReason::NoPermit, Some("Denied")),
             Self::SlowReview => (PassReason::NoPermit, Some("SlowReview")),
+            Self::OldAllow => (PassReason::NoPermit, Some("OldAllow")),
             Self::Audit => (PassReason::Audit, None),
         }
     }

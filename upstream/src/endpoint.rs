@@ -111,6 +111,11 @@ impl Endpoint {
         self.readiness().is_restarting(Instant::now())
     }
 
+    /// Makes the first probe that finds a new instance running count as the end of a restart.
+    pub(crate) fn expect_start(&self) {
+        lock(&self.readiness).awaits_start = true;
+    }
+
     /// Records the response to `/readyz`, or the lack of one, and returns the new state.
     pub(crate) fn record_readiness(&self, response: Option<&Response<bytes::Bytes>>) -> Readiness {
         let is_responsive = self.has_responded_within(RESPONSE_INTERVAL);

@@ -115,6 +115,10 @@ pub(super) fn explain(pass: Pass, resources: &[&str]) -> Explanation {
             "The access review was slow.",
             "Check the apiserver's load. `weir doctor` names webhooks that delay reviews.",
         ),
+        Pass::OldAllow => avoidable(
+            "The apiserver was unreachable, and the mirror had advanced since the client was last allowed.",
+            "Restore weir's connection to the apiserver.",
+        ),
         Pass::Audit => avoidable(
             "The read must be audited, and weir could not audit it.",
             "Look for the error of the audit sink in the log.",

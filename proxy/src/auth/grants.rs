@@ -21,10 +21,12 @@ mod doubts;
 pub(super) mod inputs_version;
 mod local;
 mod metrics;
+mod old_tokens;
 mod queue;
 mod state;
 #[cfg(test)]
 mod tests;
+mod watched;
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -101,6 +103,8 @@ pub(super) enum Step {
     Identify(CallerKey, Caller),
     /// Authenticate this caller again, which confirms all its local grants.
     Authenticate(CallerKey, Caller),
+    /// Authenticate this token, since an apiserver has restarted. It is not handed out again until that is reported.
+    CheckToken(CallerKey, Caller),
     /// Nothing is due until this time.
     Wait(Instant),
     /// Nothing is scheduled.
@@ -155,7 +159,7 @@ impl WatchGrants {
     }
 
     /// Registers a grant for a review that upstream allowed at `allowed_at`. Call [`Self::wake_rechecks`] afterwards,
-    /// unless it has become local.
+    /// unless it has become local. A watch with a horizon never `counts_as_allow`.
     pub(super) fn add(
         self: &Arc<Self>,
         key: DecisionKey,
@@ -163,14 +167,19 @@ impl WatchGrants {
         caller_key: CallerKey,
         caller: &Caller,
         info: &RequestInfo,
+        counts_as_allow: bool,
     ) -> WatchGrant {
         let (sender, revoked) = oneshot::channel();
         let mut state = self.state.lock();
         let id = state.next_id;
         state.next_id += 1;
         state.watches += 1;
+        if counts_as_allow {
+            state.closed.0.pop(&key);
+        }
         if let Some(shared) = state.reviews.get_mut(&key) {
             shared.watches.insert(id, sender);
+            shared.counts_as_allow |= counts_as_allow;
             shared.allowed_at = shared.allowed_at.max(allowed_at);
             shared.denied_since.take_if(|since| *since < allowed_at);
         } else {
@@ -188,6 +197,7 @@ impl WatchGrants {
                 due,
                 is_affected_by_change,
                 denied_since: None,
+                counts_as_allow,
                 watches,
             };
             state.reviews.insert(key, shared);
@@ -325,17 +335,21 @@ impl WatchGrants {
         now.saturating_duration_since(allowed_at) >= self.limits.max_outage
     }
 
-    /// Returns whether the grant was still registered.
-    fn unregister(&self, key: DecisionKey, id: u64) -> bool {
+    /// Returns whether the grant was still registered. `closed_at` is `None` for a revocation.
+    fn unregister(&self, key: DecisionKey, id: u64, closed_at: Option<Instant>) -> bool {
         let mut state = self.state.lock();
         let Some(shared) = state.reviews.get_mut(&key) else { return false };
         if shared.watches.remove(&id).is_none() {
             return false;
         }
         let is_last = shared.watches.is_empty();
+        let closed_at = closed_at.filter(|_| shared.is_allow());
         state.watches -= 1;
         if is_last {
             state.remove(key);
+            if let Some(closed_at) = closed_at {
+                state.closed.0.put(key, closed_at);
+            }
         }
         true
     }
@@ -344,7 +358,7 @@ impl WatchGrants {
 impl WatchGrant {
     /// Ends this grant alone. Returns false if it had ended already.
     pub(super) fn revoke(&mut self) -> bool {
-        self.grants.unregister(self.key, self.id)
+        self.grants.unregister(self.key, self.id, None)
     }
 
     /// Ready once the grant has been revoked, and from then on.
@@ -360,6 +374,6 @@ impl WatchGrant {
 
 impl Drop for WatchGrant {
     fn drop(&mut self) {
-        self.grants.unregister(self.key, self.id);
+        self.grants.unregister(self.key, self.id, Some(Instant::now()));
     }
 }

@@ -25,13 +25,14 @@
 //! | Credential | Authenticated by | Valid for |
 //! |---|---|---|
 //! | client certificate | weir | until a certificate of its chain expires or its CA is removed |
-//! | pod-bound token | a `SelfSubjectReview` | 10 minutes or until it expires, while fresh copies of the pods and service accounts show its pod and service account unchanged and not terminating; otherwise like any other token |
+//! | pod-bound token | a `SelfSubjectReview` | 10 minutes, until it expires, or until its check after a restart of an apiserver, while fresh copies of the pods and service accounts show its pod and service account unchanged and not terminating; otherwise like any other token |
 //! | any other token | a `SelfSubjectReview` | 5 s for a new request, and `--recheck-interval` for an open watch |
 //!
 //! If any review of a token gets 401, weir forgets that the token was authenticated.
 
 mod freshness;
 mod inputs;
+mod last_allow;
 mod metrics;
 mod node;
 pub(super) mod pods;
@@ -81,8 +82,8 @@ const READS_PER_LOCK: usize = 16;
 pub(super) struct LocalAuthorizer {
     configured: UpstreamAuthorizers,
     chain: watch::Sender<Chain>,
-    /// Whether the last chain that weir could read had Node. An outage leaves the chain itself unread.
-    has_had_node: AtomicBool,
+    /// The last chain that weir could read. An outage leaves the chain itself unread.
+    last_chain: Mutex<Chain>,
     has_pod_certificates: AtomicBool,
     inputs: RwLock<Inputs>,
     pods: RwLock<Pods>,
@@ -103,6 +104,8 @@ pub(super) struct Pods {
     pub(super) index: PodIndex,
     pub(super) is_current: bool,
     pub(super) freshness: Freshness,
+    /// When the previous index was last current.
+    pub(super) was_current_at: Option<Instant>,
 }
 
 /// Whether the RBAC objects are current enough for a new request.
@@ -130,7 +133,7 @@ impl LocalAuthorizer {
         Self {
             configured,
             chain: watch::Sender::new(Chain::configured(configured)),
-            has_had_node: AtomicBool::new(Chain::configured(configured).has_node),
+            last_chain: Mutex::new(Chain::configured(configured)),
             has_pod_certificates: AtomicBool::new(false),
             inputs: RwLock::default(),
             pods: RwLock::default(),
@@ -165,7 +168,7 @@ impl LocalAuthorizer {
         // The apiserver may have restarted with other feature gates.
         self.has_pod_certificates.store(false, Ordering::Relaxed);
         if chain.reason != Reason::Unread {
-            self.has_had_node.store(chain.has_node, Ordering::Relaxed);
+            *self.last_chain.lock() = chain;
             self.log_chain();
         }
     }
@@ -436,7 +439,7 @@ impl LocalAuthorizer {
                 || user.and_then(node::name).is_some_and(has_lost_pod)
         };
         let still_allows = |(user, read): (&Identity, &Attributes)| {
-            let node = node::name(user).filter(|_| self.has_had_node.load(Ordering::Relaxed));
+            let node = node::name(user).filter(|_| self.last_chain.lock().has_node);
             is_privileged(user)
                 || node.is_some_and(|node| self.by_node(node, read).is_some())
                 || self.inputs.read().rbac.allows(user, read).is_some()

@@ -5,5 +5,6 @@ mod grace;
 mod local_reads;
 pub(super) mod reloading;
 pub(super) mod requests;
+mod restarts;
 pub(super) mod slow_review;
 pub(super) mod user_names;

@@ -42,6 +42,11 @@ impl ActivityTracker {
         advances.rotate_left(1);
     }
 
+    /// The time of the last advance.
+    pub(crate) fn last(&self) -> Option<Instant> {
+        self.0.lock()[BUSY_ADVANCES - 1]
+    }
+
     /// The current classification.
     pub(crate) fn activity(&self) -> Activity {
         match self.0.lock()[0] {

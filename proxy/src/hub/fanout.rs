@@ -201,8 +201,10 @@ impl Fanout {
                 link.reach(at);
             }
         }
-        if self.frontier.send_if_modified(|current| std::mem::replace(current, frontier) != frontier) {
+        // Recorded first, so that `has_advanced_since` sees either the time or an unpublished frontier.
+        if *self.frontier.borrow() != frontier {
             self.activity.record();
+            self.frontier.send_replace(frontier);
         }
     }
 
@@ -336,6 +338,21 @@ impl Fanout {
     /// Subscribes to the revision that all shards have reached. It is zero until every shard has loaded.
     pub(crate) fn frontier(&self) -> watch::Receiver<ResourceVersion> {
         self.frontier.subscribe()
+    }
+
+    /// Whether the mirror may have received a change after a time. A bookmark counts too, since a proxy gets only the
+    /// events of its interests.
+    pub(crate) fn has_advanced_since(&self, time: Instant) -> bool {
+        if Instant::now() <= time {
+            return false;
+        }
+        // Lists and hubs can be a moment ahead of the published frontier.
+        let merged = self.state.lock().merges.frontier();
+        // Without one shard the frontier stands still, while a watch of the others gets their changes.
+        let Some(window) = self.shards.window() else { return true };
+        let readable = window.frontier.max(merged);
+        let published = *self.frontier.borrow();
+        readable > published || self.activity.last() > Some(time)
     }
 
     /// Whether the mirror is busy or quiet.

@@ -10,6 +10,7 @@ mod informers;
 mod kubelets;
 mod memory;
 mod pki;
+mod pods;
 mod requests;
 
 use std::num::NonZeroU32;
@@ -109,6 +110,8 @@ pub(crate) struct Settings {
     pub(crate) goaway_chance: f64,
     /// Whether weir reaches upstream through relays, which [`World::cut`] needs.
     pub(crate) has_relays: bool,
+    /// Whether shard nodes bypass those relays.
+    pub(crate) has_direct_nodes: bool,
     /// The authorizers that weir evaluates itself.
     pub(crate) authorizers: UpstreamAuthorizers,
     /// The timing of authorization re-checks.
@@ -201,6 +204,7 @@ impl Settings {
             has_certificates: false,
             goaway_chance: 0.0,
             has_relays: false,
+            has_direct_nodes: false,
             recheck_limits: RecheckLimits::default(),
             authorizers: UpstreamAuthorizers::Auto,
             recheck_qps: DEFAULT_RECHECK_RATE.get(),
@@ -378,13 +382,15 @@ impl World {
         let origin = Origin::Kubeconfig { path: Some(directory.0.join("kubeconfig")), context: None };
         let tasks = Lifecycle::new();
         let relays: Vec<_> = instances.iter().map(|_| Relays::new(tasks.clone())).collect();
-        let addresses = instances.iter().zip(&relays).map(|(one, relay)| match settings.has_relays {
-            true => relay.to(one.server.address),
-            false => one.server.address,
-        });
-        let urls = addresses.map(|address| format!("https://{address}").parse().unwrap());
-        let options = UpstreamOptions { origin, urls: urls.collect() };
-        let upstream = Upstream::load(options.clone(), &lifecycle).await.unwrap();
+        let own = UpstreamOptions {
+            origin,
+            urls: cluster::urls(&instances, settings.has_relays.then_some(&relays)),
+        };
+        let mut options = own.clone();
+        if settings.has_direct_nodes {
+            options.urls = cluster::urls(&instances, None);
+        }
+        let upstream = Upstream::load(own, &lifecycle).await.unwrap();
         if settings.has_certificates {
             upstream.enable_front_proxy(pki.front_proxy(), &lifecycle, &ReloadMetrics::default()).unwrap();
         }

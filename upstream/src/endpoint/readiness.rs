@@ -35,6 +35,10 @@ pub(crate) struct ReadinessRecord {
     down_at: Option<Instant>,
     /// Since when every response has been that of an apiserver which starts or stops.
     starting_since: Option<Instant>,
+    /// Whether the instance is new, or was down or starting at the last probe.
+    pub(super) awaits_start: bool,
+    /// When a probe last found that a start had ended.
+    pub(crate) restarted_at: Option<Instant>,
 }
 
 impl Readiness {
@@ -74,6 +78,10 @@ impl ReadinessRecord {
         let is_starting = response
             .is_some_and(|response| response.status() == StatusCode::FORBIDDEN || shows_restart(response));
         self.starting_since = is_starting.then(|| self.starting_since.unwrap_or(now));
+        let is_away = response.is_none() || self.is_starting(now);
+        if std::mem::replace(&mut self.awaits_start, is_away) && !is_away {
+            self.restarted_at = Some(now);
+        }
     }
 
     /// Whether the apiserver responds, but is starting or stopping.
@@ -151,6 +159,28 @@ mod tests {
                 (is_restarting, is_starting),
                 "{second}"
             );
+        }
+    }
+
+    #[test]
+    fn a_restart_is_recorded_once_it_has_ended() {
+        let start = Instant::now();
+        let at = |second| start + Duration::from_secs(second);
+        let mut record = ReadinessRecord::default();
+        for (second, status, restarted_at) in [
+            (0, Some(200), None),
+            (3, Some(429), None),
+            (6, None, None),
+            (9, Some(403), None),
+            (12, Some(200), Some(12)),
+            (15, Some(200), Some(12)),
+            (18, Some(503), Some(12)),
+            (21, Some(200), Some(21)),
+        ] {
+            let response =
+                status.map(|code: u16| Response::builder().status(code).body(Bytes::new()).unwrap());
+            record.record(response.as_ref(), false, at(second));
+            assert_eq!(record.restarted_at, restarted_at.map(at), "{second}");
         }
     }
 

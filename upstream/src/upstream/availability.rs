@@ -80,6 +80,9 @@ pub(crate) async fn monitor(upstream: Upstream, events: broadcast::Sender<Instan
 
 impl Monitor<'_> {
     async fn follow(&self, instance: &Arc<Instance>, is_new: bool) {
+        if is_new {
+            instance.endpoint.expect_start();
+        }
         let mut connection = if is_new { None } else { instance.connect(Role::Feed).await.ok() };
         loop {
             if let Some(connection) = connection {

@@ -41,7 +41,7 @@ impl Fixture {
         let info = RequestInfo::parse("GET", "/api/v1/watch/pods", &Default::default()).unwrap();
         let info = RequestInfo { namespace: namespace.to_owned(), name: token.to_owned(), ..info };
         let caller_key = self.decisions.caller_key(&caller);
-        self.grants.add(key, self.now, caller_key, &caller, &info)
+        self.grants.add(key, self.now, caller_key, &caller, &info, true)
     }
 
     fn identify(&self, token: &str, name: &str, group: &str) {
@@ -66,7 +66,7 @@ impl Fixture {
                         .map(|key| body["spec"]["resourceAttributes"][key].as_str().unwrap());
                     return Some(DueReview { review: words.join(" ").into(), ..due });
                 }
-                Step::Identify(..) | Step::Authenticate(..) => {}
+                Step::Identify(..) | Step::Authenticate(..) | Step::CheckToken(..) => {}
                 Step::Wait(_) | Step::Idle => return None,
             }
         }

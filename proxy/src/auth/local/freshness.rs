@@ -89,6 +89,11 @@ impl Freshness {
         self.record_applied(self.applied);
     }
 
+    /// The time before which the index has every write.
+    pub(super) fn current_at(&self) -> Option<Instant> {
+        self.current_at
+    }
+
     /// For how long writes may be missing from the index.
     pub(in crate::auth) fn age(&self, now: Instant) -> Duration {
         age(self.current_at, now)

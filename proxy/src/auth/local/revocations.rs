@@ -1,4 +1,4 @@
-//! The removals that weir has seen lately. They end the outage grace of the allows that may rest on them, and
+//! The removals that weir has seen lately. They end the cached allows that may rest on them, and their grace. They
 //! outlast the indexes, which an outage can drop. The caller supplies the time.
 
 use std::hash::{BuildHasher, RandomState};
@@ -41,11 +41,18 @@ pub(in crate::auth) struct Revocations {
     settled_at: LruCache<u64, Instant>,
     /// The latest such time that was evicted.
     evicted: Option<Instant>,
+    /// The latest such time of all.
+    latest: Option<Instant>,
 }
 
 impl Default for Revocations {
     fn default() -> Self {
-        Self { hasher: RandomState::new(), settled_at: LruCache::sparse(MAX_REVOCATIONS), evicted: None }
+        Self {
+            hasher: RandomState::new(),
+            settled_at: LruCache::sparse(MAX_REVOCATIONS),
+            evicted: None,
+            latest: None,
+        }
     }
 }
 
@@ -54,6 +61,7 @@ impl Revocations {
         let delay = if matches!(revoked, Revoked::Uid(_)) { TOKEN_CACHE_TIME } else { RBAC_SETTLE_TIME };
         let key = self.hasher.hash_one(revoked);
         let evicted = self.settled_at.push(key, now + delay).filter(|(other, _)| *other != key);
+        self.latest = self.latest.max(Some(now + delay));
         self.evicted = self.evicted.max(evicted.map(|(_, settled_at)| settled_at));
     }
 
@@ -63,6 +71,11 @@ impl Revocations {
         for subject in &change.subjects {
             self.record(&Revoked::Subject(subject, scope), now);
         }
+    }
+
+    /// Whether an allow may have been given without regard to any revocation.
+    pub(in crate::auth) fn any_follows(&self, allowed_at: Instant) -> bool {
+        self.latest.is_some_and(|settled_at| allowed_at < settled_at)
     }
 
     /// Whether an allow may have been given without regard to this revocation.

@@ -1,4 +1,5 @@
-//! Ends an allow's outage grace early, once its token has expired or weir has seen a revocation.
+//! Limits an earlier allow. It leaves the cache once weir has seen a revocation. Its outage grace ends then too, or
+//! when its token expires, and shows a new request nothing that is much newer than the allow.
 //!
 //! These are the revocations:
 //!
@@ -15,20 +16,29 @@
 //!
 //! weir remembers the last 401 of a bounded number of credentials. Once it has forgotten a 401, no token
 //! keeps its grace for an allow from before that 401.
+//!
+//! weir cannot see every revocation, and a proxy that has lost the apiserver may still get changes from its shard
+//! nodes. So a permit in the grace has a *horizon*, 15 s after the caller was last allowed, and covers no mirror
+//! that has advanced since. A caller counts as allowed while its watch of the read is open, since that watch gets
+//! the changes anyway, and while current local rules allow it. In a real outage no mirror advances, so every watch
+//! can be renewed. A watch that opens after its horizon ends when its mirror advances, and counts as no allow.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use serde::Deserialize;
 use tokio::time::Instant;
-use weir_core::request_info::RequestInfo;
+use weir_core::request_info::{RequestInfo, Verb};
 
 use crate::auth::Authorizer;
 use crate::auth::caller::Caller;
-use crate::auth::decisions::CallerKey;
+use crate::auth::decisions::{CallerKey, DecisionKey, ReviewOutcome, Verdict};
 use crate::auth::grants::RevocationCause;
 use crate::auth::identity::bound_token;
-use crate::auth::local::Revoked;
+use crate::auth::local::{REQUEST_LIMIT, Revoked};
 use crate::auth::review::attributes::Attributes;
+
+/// The time from a caller's last allow to its horizon. A revocation can take as long to reach the local authorizer.
+const HORIZON_DELAY: Duration = REQUEST_LIMIT;
 
 /// The claims of a JWT that can end it. They are only ever a reason to refuse, so no signature is needed.
 #[derive(Default, Deserialize)]
@@ -65,6 +75,58 @@ impl Authorizer {
         allowed_at.elapsed() >= self.decisions.limits().allowed || self.upstream.is_suspect()
     }
 
+    /// The cached decision on a read, unless it is an allow that needs a new review because of a revocation.
+    pub(in crate::auth) async fn cached_verdict(
+        &self,
+        key: DecisionKey,
+        caller_key: CallerKey,
+        caller: &Caller,
+        info: &RequestInfo,
+    ) -> Option<Verdict> {
+        let verdict = self.decisions.cached(key, || caller_key).await?;
+        let may_be_revoked = verdict.reviewed == ReviewOutcome::Allowed
+            && self.local.revocations().any_follows(verdict.at)
+            && !self.is_in_grace(verdict.at);
+        if may_be_revoked && Box::pin(self.has_seen_revocation(caller, info, verdict.at)).await {
+            Box::pin(self.decisions.evict(key)).await;
+            return None;
+        }
+        Some(verdict)
+    }
+
+    /// The horizon of a read in its grace. `None` for a watch that opens in time, which is then like any open watch.
+    pub(in crate::auth) async fn horizon(
+        &self,
+        caller_key: CallerKey,
+        caller: &Caller,
+        info: &RequestInfo,
+        allowed_at: Instant,
+    ) -> Option<Instant> {
+        let now = Instant::now();
+        let watch = self.decision_key(caller_key, &RequestInfo { verb: Verb::Watch, ..info.clone() });
+        let by_watch = self.grants.watched_until(watch, now);
+        let by_rules = self.locally_allowed_until(caller_key, caller, info, allowed_at).await;
+        let horizon = by_watch.max(by_rules).map_or(allowed_at, |at| at.max(allowed_at)) + HORIZON_DELAY;
+        (info.verb != Verb::Watch || horizon < now).then_some(horizon)
+    }
+
+    /// Local rules count only for a credential whose end weir would have seen.
+    async fn locally_allowed_until(
+        &self,
+        caller_key: CallerKey,
+        caller: &Caller,
+        info: &RequestInfo,
+        allowed_at: Instant,
+    ) -> Option<Instant> {
+        let read = self.local_attributes(info)?;
+        if let Caller::User(user) = caller {
+            return self.local.allowed_until(&user.identity(), &read, allowed_at);
+        }
+        let known = self.identities.last(caller_key).await?;
+        let by_rules = self.local.allowed_until(known.identity.as_deref()?, &read, allowed_at);
+        by_rules.min(self.local.bound_until(known.bound.as_ref()?, allowed_at))
+    }
+
     /// Whether weir knows a reason why upstream might not repeat an allow.
     pub(in crate::auth) async fn has_grace_ended(
         &self,
@@ -72,6 +134,11 @@ impl Authorizer {
         info: &RequestInfo,
         allowed_at: Instant,
     ) -> bool {
+        (matches!(caller, Caller::Token(_)) && self.decisions.may_have_forgotten_401(allowed_at))
+            || self.has_seen_revocation(caller, info, allowed_at).await
+    }
+
+    async fn has_seen_revocation(&self, caller: &Caller, info: &RequestInfo, allowed_at: Instant) -> bool {
         let user = match caller {
             Caller::User(user) => Some(user.identity()),
             Caller::Token(_) => {
@@ -81,7 +148,6 @@ impl Authorizer {
         };
         let read = Attributes::of(info);
         self.has_token_ended(&Claims::of(caller), allowed_at)
-            || (matches!(caller, Caller::Token(_)) && self.decisions.may_have_forgotten_401(allowed_at))
             || self.local.may_have_lost(user.as_deref(), read.as_ref(), &info.namespace, allowed_at)
     }
 

@@ -85,6 +85,7 @@ impl Authorizer {
             return Ok(None);
         };
         self.local.metrics.allowed.inc();
+        self.check_token_after_restart(caller_key, caller, &authentication);
         self.decisions.record_local_allow(key, now).await;
         self.cross_checks.offer(|| Sample {
             caller: caller.to_stored(),
@@ -102,6 +103,7 @@ impl Authorizer {
             reason: None,
             authentication,
             read: Some(read),
+            horizon: None,
         }))
     }
 

@@ -156,6 +156,16 @@ impl Authorizer {
         caller: &Caller,
         max_age: Duration,
     ) -> Result<Arc<Authentication>, LookupFailed> {
+        self.authenticate_unless(caller_key, caller, |known| self.is_usable(caller_key, known, max_age)).await
+    }
+
+    /// Authenticates a caller, unless `is_usable` accepts its last authentication.
+    pub(in crate::auth) async fn authenticate_unless(
+        &self,
+        caller_key: CallerKey,
+        caller: &Caller,
+        is_usable: impl FnOnce(&Authentication) -> bool + Send,
+    ) -> Result<Arc<Authentication>, LookupFailed> {
         let token = match caller {
             Caller::Token(token) => token,
             Caller::User(user) => return Ok(Authentication::of_certificate(user.identity(), Instant::now())),
@@ -172,7 +182,6 @@ impl Authorizer {
             };
             Ok(Authentication::of_token(token, identity, sent_at))
         };
-        let is_usable = |known: &Authentication| self.is_usable(caller_key, known, max_age);
         self.identities.get_or_lookup(caller_key, is_usable, || lookup.boxed()).await
     }
 

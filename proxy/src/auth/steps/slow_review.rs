@@ -100,7 +100,7 @@ impl Authorizer {
         let caller = Caller::of(parts).ok()?;
         let caller_key = self.decisions.caller_key(&caller);
         let key = self.decision_key(caller_key, info);
-        let verdict = self.decisions.cached(key, || caller_key).await?;
+        let verdict = self.cached_verdict(key, caller_key, &caller, info).await?;
         if verdict.reviewed != ReviewOutcome::Allowed || self.is_in_grace(verdict.at) {
             return None;
         }

@@ -260,7 +260,7 @@ impl PodReader {
 impl Drop for IndexGuard<'_> {
     fn drop(&mut self) {
         // Freed after the lock is released.
-        let _pods = std::mem::take(&mut *self.0.pods_mut());
+        let _pods = self.0.pods_mut().withdraw();
     }
 }
 

@@ -84,6 +84,7 @@ impl Rechecks {
                 }
                 tokio::task::consume_budget().await;
             }
+            self.authorizer.check_watchers_after_restart();
             // Inputs that are back within a round, or with the apiserver, show what has changed meanwhile.
             let is_blind = !is_outage && self.may_miss_revocations();
             for (caller_key, caller) in self.grants().callers_in_round() {
@@ -123,18 +124,24 @@ impl Rechecks {
                     Step::Review(due) => {
                         // Identifying the caller costs a second request.
                         bucket.take(1 + u64::from(due.needs_identity), now);
-                        in_flight.push(self.review(due).left_future());
+                        in_flight.push(self.review(due).boxed());
                         continue;
                     }
                     Step::Identify(caller_key, caller) => {
                         bucket.take(1, now);
-                        in_flight.push(self.identify(caller_key, caller, IDENTITY_TTL).right_future());
+                        in_flight.push(self.identify(caller_key, caller, IDENTITY_TTL).boxed());
                         continue;
                     }
                     Step::Authenticate(caller_key, caller) => {
                         bucket.take(1, now);
                         let max_age = self.grants().limits().min_interval;
-                        in_flight.push(self.identify(caller_key, caller, max_age).right_future());
+                        in_flight.push(self.identify(caller_key, caller, max_age).boxed());
+                        continue;
+                    }
+                    Step::CheckToken(caller_key, caller) => {
+                        bucket.take(1, now);
+                        let check = async move { self.authorizer.check_token(caller_key, &caller).await };
+                        in_flight.push(check.boxed());
                         continue;
                     }
                     Step::Wait(until) => wake_at = Some(until),

@@ -47,7 +47,7 @@ async fn first_refusal(client: &Client, interval: Duration) -> u16 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_change_of_rbac_ends_new_reads_within_five_seconds_and_a_watch_after_three() {
+async fn a_change_of_rbac_ends_new_reads_at_once_and_a_watch_after_three() {
     for topology in Topology::BOTH {
         for authorizers in [UpstreamAuthorizers::None, UpstreamAuthorizers::Rbac] {
             let (world, bob, mut watch) = start(topology, authorizers).await;
@@ -55,7 +55,7 @@ async fn a_change_of_rbac_ends_new_reads_within_five_seconds_and_a_watch_after_t
             let refusal = timed(first_refusal(&bob, Duration::from_millis(100)));
             let ((code, refused), (event, ended)) = tokio::join!(refusal, timed(watch.next()));
             assert_eq!((code, event), (403, Event::End));
-            assert_seconds(&format!("{topology:?}, {authorizers:?}: the refusal"), refused, 0.0..5.2);
+            assert_seconds(&format!("{topology:?}, {authorizers:?}: the refusal"), refused, 0.0..0.3);
             assert_seconds(&format!("{topology:?}, {authorizers:?}: the end of the watch"), ended, 3.0..4.5);
         }
     }

@@ -5,12 +5,14 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures_util::stream::unfold;
+use http::Uri;
 use weir_core::GroupVersionResource;
 use weir_daemon::clients::{ClientTls, ListenerCertificate};
 use weir_sim::{Cluster, Handle, Node, Op, ResourceInfo, Scope, Sim};
 
 use super::{Pki, WEIR};
 use crate::client::Server;
+use crate::relay::Relays;
 
 /// An upstream instance. Its handle is `None` once it is killed.
 pub(super) struct Instance {
@@ -61,6 +63,15 @@ pub(super) fn serve(sim: &Sim, directory: &Directory, pki: &Pki) -> Vec<Instance
     }
     directory.write_kubeconfig(&instances[0].server, &ca_pem);
     instances
+}
+
+/// The instances' URLs, or those of a new relay to each.
+pub(super) fn urls(instances: &[Instance], relays: Option<&[Relays]>) -> Vec<Uri> {
+    let url = |(index, instance): (usize, &Instance)| {
+        let direct = instance.server.address;
+        format!("https://{}", relays.map_or(direct, |relays| relays[index].to(direct))).parse().unwrap()
+    };
+    instances.iter().enumerate().map(url).collect()
 }
 
 impl Directory {
