@@ -12,9 +12,10 @@ use weir_daemon::clients::{ClientPort, ClientTls};
 use weir_daemon::memory_pressure::MemoryPressure;
 use weir_peer::{Caller, PeerTls};
 use weir_proxy::{
-    AccessLog, Audit, AuditPolicy, Authorizer, AuthorizerOptions, Backing, Drain, LocalReplicaOptions,
-    LogFile, MirrorMetrics, MirrorOptions, Mirrors, Observer, Passthrough, PodReader, Proxy, ProxyOptions,
-    ProxyParts, RbacReader, RecheckLimits, Rechecks, ReplicaMetrics, Server, ServerOptions, Sink, Webhook,
+    AccessLog, Audit, AuditOptions, AuditPolicy, Authorizer, AuthorizerOptions, Backing, Console, Drain,
+    LocalReplicaOptions, LogFile, MirrorMetrics, MirrorOptions, Mirrors, Observer, Passthrough, PodReader,
+    Proxy, ProxyOptions, ProxyParts, RbacReader, RecheckLimits, Rechecks, ReplicaMetrics, Server,
+    ServerOptions, Sink, Webhook,
 };
 use weir_shard_node::TickNamespace;
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
@@ -27,7 +28,7 @@ use crate::client_kubeconfig;
 use crate::error::CliError;
 use crate::monitor::MirrorOwner;
 use crate::names::{self, Mirrored, PrefixNames, Preloaded, Resolver};
-use crate::process::{ClientDrain, Process, memory};
+use crate::process::{ClientDrain, Process, is_stdout_reserved, memory};
 
 /// Assembles the server, waits until its first mirrors are ready and starts serving. Returns the listen address.
 pub(crate) async fn serve_clients(
@@ -67,11 +68,12 @@ pub(crate) async fn serve_clients(
     );
     Box::pin(load_first_mirrors(process, listen, &mirrors, &mirrored, &preloaded)).await?;
     // After the mirrors, which have waited for the apiserver.
-    let audited = resolver.audited(&listen.audit.audit).await?;
-    listen.audit.warn_of_unaudited(&policy, &audited);
+    let audited = resolver.audited(&listen.audit.named()).await?;
+    listen.audit.warn_of_unaudited(&policy);
     let ClientDrain { drain, .. } =
         process.clients.get_or_init(|| ClientDrain { drain: Drain::new(), duration: listen.drain });
-    let audit = Audit::new(audited.clone(), audit_sinks);
+    let default = listen.audit.default_for(address);
+    let audit = Audit::new(AuditOptions { named: audited.clone(), default }, audit_sinks);
     process.metrics.with_registry(|registry| audit.register(registry));
     // After the last usage error, so that no connection warning precedes its message.
     crate::version_check::spawn(&upstream, lifecycle);
@@ -261,7 +263,8 @@ fn observer(process: &Process, listen: &ListenArguments, authorizer: &Authorizer
     observer
 }
 
-/// Opens the audit log, loads the webhook's kubeconfig and spawns their writer tasks.
+/// Opens the audit log, loads the webhook's kubeconfig and spawns their writer tasks. Without either, the sink is
+/// standard output.
 async fn open_audit_sinks(process: &Process, listen: &ListenArguments) -> Result<Vec<Sink>, CliError> {
     let arguments = &listen.audit;
     let lifecycle = &process.lifecycle;
@@ -283,6 +286,12 @@ async fn open_audit_sinks(process: &Process, listen: &ListenArguments) -> Result
         sinks.push(sink);
         lifecycle.spawn("audit webhook", Webhook::new(server).run(source, lifecycle.token().clone()));
     }
+    if sinks.is_empty() && arguments.is_on() {
+        let console = if is_stdout_reserved() { Console::Stderr } else { Console::Stdout };
+        let (sink, source) = console.sink();
+        sinks.push(sink);
+        lifecycle.spawn("audit output", console.run(source, lifecycle.token().clone()));
+    }
     Ok(sinks)
 }
 
@@ -303,7 +312,7 @@ fn start_authorizer(
             ..RecheckLimits::default()
         },
         // Only an audit event needs the reason that a review gives.
-        audit_policy: listen.audit.has_sink().then_some(audited),
+        audit_policy: (!audited.is_empty()).then_some(audited),
         ..AuthorizerOptions::default()
     };
     let authorizer = Authorizer::new(upstream.clone(), options);

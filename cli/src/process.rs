@@ -176,11 +176,16 @@ pub(crate) fn reserve_stdout() {
     IS_STDOUT_RESERVED.store(true, Ordering::Relaxed);
 }
 
+/// Whether [`reserve_stdout`] was called.
+pub(crate) fn is_stdout_reserved() -> bool {
+    IS_STDOUT_RESERVED.load(Ordering::Relaxed)
+}
+
 /// Prints a line that scripts wait for. After [`reserve_stdout`], it goes to stderr.
 #[expect(clippy::print_stdout, clippy::print_stderr, reason = "this is the command's output")]
 pub(crate) fn print_line(line: &str) {
     let line = weir_daemon::escape::lines(line);
-    if IS_STDOUT_RESERVED.load(Ordering::Relaxed) {
+    if is_stdout_reserved() {
         eprintln!("{line}");
     } else {
         println!("{line}");

@@ -116,6 +116,10 @@ forwarder:
 # --upstream in extraArgs takes precedence.
 discoverApiservers: true
 
+# Writes an audit event to the pod's log for each read from a mirror, except those of kubelets and kube-proxy for resources other
+# than Secrets. false sets --no-default-audit.
+defaultAudit: true
+
 localAuthorization:
   # Lets weir decide most reads without an access review. It may then read /flagz and all service accounts.
   enabled: true

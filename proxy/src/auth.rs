@@ -70,7 +70,7 @@ use self::review::limit::{ReviewLimiter, ReviewPermit};
 use self::steps::reloading::ReloadQueue;
 use self::steps::requests::ForbiddenWarning;
 pub(crate) use self::steps::slow_review::SlowReview;
-pub(crate) use self::steps::user_names::Credential;
+pub(crate) use self::steps::user_names::{Credential, PermitUser, UserLookup};
 use self::tasks::cross_check::CrossChecks;
 pub use self::tasks::pod_reader::PodReader;
 pub use self::tasks::rbac_reader::RbacReader;

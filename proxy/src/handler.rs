@@ -2,11 +2,13 @@
 //!
 //! * `route` finds the mirror of a read, with `loading`. Each step returns a `verdict`.
 //! * `read` serves from a mirror, with [`get`], [`list`] and [`watch`]. `consistent_get` decides for its gets.
+//! * `audits` prepares the events of such a read.
 //! * `fallback` decides on every read that no mirror serves. `slow_review` sends reads there early.
 //!   `place` takes their permits.
 //! * `delegate` passes a request through, with `upstream_watch`. `handover` moves a watch back to its mirror.
 //! * `sharded` applies a shard prefix, and knows which shard selectors only a mirror can serve.
 
+mod audits;
 mod buffers;
 mod consistent_get;
 mod delegate;
@@ -28,7 +30,7 @@ mod verdict;
 pub(crate) mod watch;
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use http::header::ACCEPT_ENCODING;
 use http::request::Parts;
@@ -45,7 +47,7 @@ use self::read::MirrorRead;
 use self::route::Route;
 use self::verdict::{Access, Admission, Verdict};
 use crate::audit::Audit;
-use crate::audit::context::{AUDIT_ID, AuditContext, audit_id};
+use crate::audit::context::{AUDIT_ID, audit_id};
 use crate::auth::{Authorizer, Credential, Identity, NoPermit, Permit, SlowReview, certificate};
 use crate::drain::Drain;
 use crate::flow_control::cpu::accounting::{Attribution, ResponseSource};
@@ -258,7 +260,6 @@ impl Proxy {
         if let Err(pass) = self.require_mirror(context).and_then(|()| request.require_understood(parts)) {
             return fall_back(Access::Unchecked, pass, Admission::Free).await;
         }
-        let received = self.audit.covers(&request.resource).then(SystemTime::now);
         let slow_review = SlowReview::after(self.options.review_wait);
         let authorized = tokio::select! {
             biased;
@@ -270,14 +271,9 @@ impl Proxy {
             Err(reason) => return Box::pin(self.fall_back_without_permit(context, reason)).await,
         };
         context.guard.set_user(permit.user_name().map(User::named));
-        let audit = match received {
-            None => None,
-            Some(received) => match Box::pin(self.audit_context(context, &permit, received)).await {
-                None => {
-                    return fall_back(Access::Allowed(&permit), Pass::Audit, Admission::Free).await;
-                }
-                audit => audit,
-            },
+        let audit = match self.audit_context(context, &permit).await {
+            Ok(audit) => audit,
+            Err(admission) => return fall_back(Access::Allowed(&permit), Pass::Audit, admission).await,
         };
         let outcome = match self.serve(context, &permit).await {
             Ok(Verdict::Respond(response)) => Ok(Outcome::Respond(response)),
@@ -341,20 +337,5 @@ impl Proxy {
         }
         self.clients().identify(parts);
         user
-    }
-
-    /// `None` if the audit backend is down or the user is unknown.
-    async fn audit_context(
-        &self,
-        context: RequestContext<'_>,
-        permit: &Permit,
-        received: SystemTime,
-    ) -> Option<AuditContext> {
-        if !self.audit.is_up() {
-            return None;
-        }
-        let RequestContext { parts, request, .. } = context;
-        let user = self.authorizer.identity(permit).await?;
-        Some(AuditContext::new(&self.audit, parts, request, user, permit.reason().as_deref(), received))
     }
 }

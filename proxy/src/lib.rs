@@ -49,9 +49,10 @@ mod server;
 mod shard_prefix;
 mod shards;
 
+pub use audit::console::Console;
 pub use audit::file::{FileOptions, LogFile};
 pub use audit::webhook::Webhook;
-pub use audit::{Audit, Sink};
+pub use audit::{Audit, AuditOptions, DefaultAudit, Sink};
 pub use auth::audit_policy::AuditPolicy;
 pub use auth::grants::{DEFAULT_RECHECK_RATE, RECHECK_INTERVAL};
 pub use auth::{

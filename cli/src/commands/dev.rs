@@ -338,6 +338,7 @@ impl DevArguments {
                         .chain(limits.child_arguments())
                         .flatten(),
                 )
+                .chain(self.listen.audit.child_arguments())
                 .chain(self.listen.access_log.then(|| "--access-log".to_owned()))
                 .collect(),
         }

@@ -27,7 +27,7 @@ const WRITTEN: &str = "canary-written-body";
 
 /// Startup log message when client certificates are not requested.
 const NO_CLIENT_CERTIFICATES: &str = "client certificate authentication is disabled";
-/// Startup log message when secrets are mirrored without an audit sink.
+/// Startup log message when secrets are mirrored and nothing is audited.
 const UNAUDITED: &str = "are not audited";
 
 /// The start of a line of the access log.
@@ -259,10 +259,15 @@ async fn shards_and_proxies_leak_no_secrets() {
     assert!(canaries.len() > 5, "the canaries include the peer keys");
     send_requests(&running, None).await;
     assert_no_leak(&running, &canaries);
+    let event =
+        std::iter::repeat_with(|| running.line()).find(|line| line.is_empty() || line.starts_with('{'));
+    let event = event.unwrap();
+    assert!(event.contains(r#""resource":"secrets""#) && event.contains(r#""username":"reader""#), "{event}");
+    assert!(!canaries.iter().any(|canary| event.contains(canary)), "{event}");
     running.signal(Signal::TERM);
     running.wait();
     let log = log(&running);
-    assert!(log.contains("TRACE") && log.contains(NO_CLIENT_CERTIFICATES) && log.contains(UNAUDITED));
+    assert!(log.contains("TRACE") && log.contains(NO_CLIENT_CERTIFICATES) && !log.contains(UNAUDITED));
     assert!(log.contains(ACCESS_LOG), "the proxy has an access log");
     assert_no_leak(&running, &canaries);
 }

@@ -26,24 +26,36 @@ pub(crate) struct Running {
 
 impl Running {
     pub(crate) fn start(name: &str, flags: &[&str]) -> Self {
-        Self::spawn("dev", name, |command| {
+        Self::spawn("dev", name, None, |command| {
             command.args(flags);
         })
     }
 
     /// Starts a subcommand with trace logging.
     pub(crate) fn run(command: &str, name: &str, flags: &[&str]) -> Self {
-        Self::spawn(command, name, |command| {
+        Self::spawn(command, name, None, |command| {
             command.args(flags).env("WEIR_LOG", "trace").env("WEIR_PEER_PLAINTEXT", "true");
         })
     }
 
-    fn spawn(first: &str, name: &str, change: impl FnOnce(&mut Command)) -> Self {
+    /// Starts `weir serve --write-kubeconfig -`.
+    pub(crate) fn with_kubeconfig_on_stdout(name: &str, flags: &[&str]) -> Self {
+        Self::spawn("serve", name, Some("-".into()), |command| {
+            command.args(flags);
+        })
+    }
+
+    fn spawn(
+        first: &str,
+        name: &str,
+        kubeconfig: Option<PathBuf>,
+        change: impl FnOnce(&mut Command),
+    ) -> Self {
         let directory = std::env::temp_dir().join(format!("weir-cli-{}-{name}", std::process::id()));
         std::fs::create_dir_all(&directory).unwrap();
         let mut command = Command::new(assert_cmd::cargo::cargo_bin("weir"));
         command.args([first, "--listen", "127.0.0.1:0", "--write-kubeconfig"]);
-        command.arg(directory.join("kubeconfig"));
+        command.arg(kubeconfig.unwrap_or_else(|| directory.join("kubeconfig")));
         // Tests use a single connection, which a random GOAWAY would close.
         command.args(["--goaway-chance", "0"]);
         change(&mut command);
@@ -71,6 +83,14 @@ impl Running {
             let mut line = String::new();
             stdout.read_line(&mut line).unwrap();
             line
+        })
+    }
+
+    /// The next JSON object that it prints, which no newline has to follow.
+    pub(crate) fn object(&mut self) -> String {
+        self.read_stdout(|stdout| {
+            let mut values = serde_json::Deserializer::from_reader(stdout).into_iter::<serde_json::Value>();
+            values.next().unwrap().unwrap().to_string()
         })
     }
 

@@ -4,6 +4,8 @@
 #[cfg(test)]
 mod advise;
 #[cfg(test)]
+mod audit;
+#[cfg(test)]
 mod bench;
 #[cfg(test)]
 mod canaries;

@@ -104,7 +104,7 @@ groups:
           summary: A weir process has come close to the size of its container.
           description: "{{ $labels.pod }} was above its memory ceiling within the last 15 minutes, and aborted stalled responses."
       - alert: WeirAuditFailing
-        expr: weir_audit_up{job="weir"} == 0 or rate(weir_audit_lost_total{job="weir"}[5m]) > 0
+        expr: weir_audit_up{job="weir"} == 0 or rate(weir_audit_lost_total{job="weir", policy!="default"}[5m]) > 0
         for: 5m
         labels:
           severity: warning

@@ -39,6 +39,10 @@
 {{- if ne $authorizers "auto" }}
 {{- $args = append $args (print "--upstream-authorizers=" $authorizers) }}
 {{- end }}
+{{- /* The values that `helm upgrade --reuse-values` keeps may lack this key. */}}
+{{- if eq (toString .Values.defaultAudit) "false" }}
+{{- $args = append $args "--no-default-audit" }}
+{{- end }}
 {{- /* These pods have no clients before the next upgrade, and must keep the mirrors of their siblings until then. */}}
 {{- if and (ne $component $serving) (not (regexMatch "(^| )--idle[= ]" (join " " $own.extraArgs))) }}
 {{- $args = append $args "--idle=720h" }}

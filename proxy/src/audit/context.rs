@@ -9,8 +9,9 @@ use http::{HeaderName, HeaderValue, response};
 use uuid::Uuid;
 use weir_core::Status;
 
-use crate::audit::{Audit, Event, Stage};
-use crate::auth::Identity;
+use super::lookups::PendingUser;
+use crate::audit::{Audit, Event, Rule, Stage};
+use crate::auth::{Identity, UserLookup};
 use crate::passthrough::PeerAddress;
 use crate::request::ReadRequest;
 
@@ -21,7 +22,12 @@ pub(crate) const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
 #[derive(Debug)]
 pub(crate) struct AuditContext {
     audit: Audit,
+    rule: Rule,
     event: Box<Event>,
+    /// Set until the response begins, if the user is unknown.
+    lookup: Option<Box<UserLookup>>,
+    /// Set from then on.
+    pending: Option<Arc<PendingUser>>,
     is_watch: bool,
     has_begun: bool,
 }
@@ -30,6 +36,7 @@ impl AuditContext {
     /// Creates the context without logging anything. `reason` is that of upstream's access review.
     pub(crate) fn new(
         audit: &Audit,
+        rule: Rule,
         parts: &Parts,
         request: &ReadRequest,
         user: Arc<Identity>,
@@ -39,19 +46,41 @@ impl AuditContext {
         let id = String::from_utf8_lossy(audit_id(parts).as_bytes()).into_owned();
         let peer = parts.extensions.get::<PeerAddress>().map(|PeerAddress(address)| *address);
         let event = Event::new(parts, &request.info, user, reason, peer, received, id);
-        Self { audit: audit.clone(), event: Box::new(event), is_watch: request.is_watch(), has_begun: false }
+        Self {
+            audit: audit.clone(),
+            rule,
+            event: Box::new(event),
+            lookup: None,
+            pending: None,
+            is_watch: request.is_watch(),
+            has_begun: false,
+        }
+    }
+
+    /// Takes the user from a lookup that starts with the response.
+    pub(crate) fn with_lookup(mut self, lookup: Box<UserLookup>) -> Self {
+        self.lookup = Some(lookup);
+        self
     }
 
     /// Records the response's status, logs the start of a watch, and sets the audit ID header.
     pub(crate) fn start_response(&mut self, response: &mut response::Parts) {
         self.event.set_response(response.status.as_u16(), response.extensions.get::<Status>());
         self.has_begun = true;
+        self.pending = self.lookup.take().and_then(|lookup| self.audit.0.lookups.start(*lookup));
         if self.is_watch && response.status.is_success() {
-            self.event.set_stage(Stage::ResponseStarted);
-            self.audit.enqueue(&self.event);
+            self.log(Stage::ResponseStarted);
         }
         if let Ok(id) = HeaderValue::from_str(&self.event.audit_id) {
             response.headers.insert(AUDIT_ID, id);
+        }
+    }
+
+    fn log(&mut self, stage: Stage) {
+        self.event.set_stage(stage);
+        match &self.pending {
+            Some(pending) => self.audit.0.lookups.enqueue(pending, (*self.event).clone(), self.rule),
+            None => self.audit.0.sinks.enqueue(&self.event, self.rule),
         }
     }
 }
@@ -59,8 +88,7 @@ impl AuditContext {
 impl Drop for AuditContext {
     fn drop(&mut self) {
         if self.has_begun {
-            self.event.set_stage(Stage::ResponseComplete);
-            self.audit.enqueue(&self.event);
+            self.log(Stage::ResponseComplete);
         }
     }
 }

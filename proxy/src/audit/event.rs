@@ -20,6 +20,8 @@ use crate::auth::Identity;
 /// The maximum logged User-Agent length in characters, and the suffix that marks truncation.
 const MAX_USER_AGENT_CHARS: usize = 1_024;
 const TRUNCATED: &str = "...TRUNCATED";
+/// The size of an event's fields of fixed length, with its annotations.
+const FIXED_BYTES: usize = 1_000;
 
 /// The audit stage of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -44,7 +46,7 @@ pub(crate) struct Event {
     request_uri: String,
     verb: String,
     #[serde(serialize_with = "serialize_user")]
-    user: Arc<Identity>,
+    pub(super) user: Arc<Identity>,
     #[serde(rename = "sourceIPs", skip_serializing_if = "Vec::is_empty")]
     source_ips: Vec<IpAddr>,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -141,6 +143,12 @@ impl Event {
     pub(crate) fn set_stage(&mut self, stage: Stage) {
         self.stage = stage;
         self.stage_timestamp = timestamp(SystemTime::now());
+    }
+
+    /// The estimated size in memory, without the user. The object's name and an error can repeat the URI.
+    pub(super) fn bytes(&self) -> usize {
+        let texts = 3 * self.request_uri.len() + self.audit_id.len() + self.user_agent.len();
+        FIXED_BYTES + texts + size_of_val(self.source_ips.as_slice())
     }
 
     /// Encodes the event as one line of JSON, without a newline.

@@ -1,20 +1,24 @@
 //! The bounded event queue of an audit backend.
 //!
 //! Half of it is reserved for the completion events of responses in flight. While it is half full, its events
-//! are too large or writes fail, new audited requests are passed through.
+//! are too large or writes fail, new audited requests are passed through. The default audit's events for resources
+//! other than Secrets get only a quarter of it, and are dropped beyond that.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 use weir_daemon::Retried;
+
+use super::event::Event;
+use super::rule::Rule;
 
 /// The queue's capacity: 10,000 × ~1.5 KB = 15 MB, like kube-apiserver's buffer.
 const QUEUE_CAPACITY: usize = 10_000;
@@ -24,6 +28,10 @@ const QUEUE_CAPACITY: usize = 10_000;
 const MAX_UNWRITTEN_BYTES: usize = 8 << 20;
 /// The retry delay after a failed write.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// All sinks of a process.
+#[derive(Clone, Debug)]
+pub(super) struct Sinks(pub(super) Arc<[Sink]>);
 
 /// The sending side of an audit queue. Clones share the queue.
 #[derive(Clone, Debug)]
@@ -44,9 +52,19 @@ struct Shared {
     name: &'static str,
     is_up: AtomicBool,
     unwritten_bytes: AtomicUsize,
-    events: Counter,
-    dropped: Counter,
-    up: Gauge,
+    max_write_time: Option<Duration>,
+    /// The time from which the write that is under way counts as blocked.
+    write_deadline: Mutex<Option<Instant>>,
+    counts: Counts,
+}
+
+/// The events that a sink has accepted and dropped.
+#[derive(Debug, Default)]
+pub(super) struct Counts {
+    pub(super) events: Counter,
+    pub(super) dropped: Counter,
+    /// Those of [`Rule::DefaultOthers`].
+    pub(super) dropped_by_default: Counter,
 }
 
 /// An audit backend.
@@ -61,56 +79,79 @@ pub(super) trait Writer: Send {
     fn write(&mut self, lines: &[Bytes]) -> impl Future<Output = (usize, Result<(), Self::Error>)> + Send;
 }
 
+impl Sinks {
+    /// Queues an event on all sinks, unless its rule leaves out its user.
+    pub(super) fn enqueue(&self, event: &Event, rule: Rule) {
+        if rule.leaves_out(&event.user) {
+            return;
+        }
+        let line = event.line();
+        for sink in self.0.iter() {
+            match rule {
+                Rule::Named | Rule::DefaultSecrets => sink.enqueue(line.clone()),
+                Rule::DefaultOthers => sink.enqueue_if_room(line.clone()),
+            }
+        }
+    }
+}
+
 impl Sink {
     /// Creates a queue. `name` is its `sink` label in metrics.
     pub fn new(name: &'static str) -> (Self, Source) {
+        Self::with_max_write_time(name, None)
+    }
+
+    /// Like [`Self::new`], for a sink that is down while a write takes longer than `max_write_time`.
+    pub(super) fn with_max_write_time(
+        name: &'static str,
+        max_write_time: Option<Duration>,
+    ) -> (Self, Source) {
         let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
-        let events = Counter::default();
-        let dropped = Counter::default();
-        let up = Gauge::default();
-        up.set(1);
         let shared = Arc::new(Shared {
             name,
             is_up: AtomicBool::new(true),
             unwritten_bytes: AtomicUsize::new(0),
-            events,
-            dropped,
-            up,
+            max_write_time,
+            write_deadline: Mutex::default(),
+            counts: Counts::default(),
         });
         (Self { lines: sender, shared: shared.clone() }, Source { lines: receiver, shared })
     }
 
-    /// Registers the metrics.
-    pub(super) fn register(&self, registry: &mut Registry) {
-        let registry = registry.sub_registry_with_label(("sink".into(), self.shared.name.into()));
-        registry.register(
-            "audit_events",
-            "Audit events accepted by the sink's queue",
-            self.shared.events.clone(),
-        );
-        let dropped = "Audit events dropped because the sink's queue was full";
-        registry.register("audit_lost", dropped, self.shared.dropped.clone());
-        let up = "1 while the sink accepts events; at 0, audited reads are passed through";
-        registry.register("audit_up", up, self.shared.up.clone());
+    pub(super) fn name(&self) -> &'static str {
+        self.shared.name
+    }
+
+    pub(super) fn counts(&self) -> &Counts {
+        &self.shared.counts
     }
 
     /// Whether new requests can be audited.
     pub(super) fn is_up(&self) -> bool {
-        let is_up = self.shared.is_up.load(Ordering::Relaxed)
+        self.shared.is_up.load(Ordering::Relaxed)
             && self.lines.capacity() > QUEUE_CAPACITY / 2
-            && self.shared.unwritten_bytes.load(Ordering::Relaxed) < MAX_UNWRITTEN_BYTES;
-        self.shared.up.set(i64::from(is_up));
-        is_up
+            && self.shared.unwritten_bytes.load(Ordering::Relaxed) < MAX_UNWRITTEN_BYTES
+            && self.shared.write_deadline.lock().is_none_or(|deadline| Instant::now() < deadline)
+    }
+
+    /// Queues an event that may be dropped. Such events never fill the queue so far that the sink is down.
+    fn enqueue_if_room(&self, line: Bytes) {
+        let bytes = self.shared.unwritten_bytes.load(Ordering::Relaxed) + line.len();
+        if QUEUE_CAPACITY - self.lines.capacity() < QUEUE_CAPACITY / 4 && bytes < MAX_UNWRITTEN_BYTES / 2 {
+            self.enqueue(line);
+        } else {
+            self.shared.counts.dropped_by_default.inc();
+        }
     }
 
     pub(super) fn enqueue(&self, line: Bytes) {
         let Ok(slot) = self.lines.try_reserve() else {
-            self.shared.dropped.inc();
+            self.shared.counts.dropped.inc();
             return;
         };
         self.shared.unwritten_bytes.fetch_add(line.len(), Ordering::Relaxed);
         slot.send(line);
-        self.shared.events.inc();
+        self.shared.counts.events.inc();
     }
 }
 
@@ -148,7 +189,9 @@ impl Source {
 
     /// Writes `lines` and removes those that were written. Returns whether all were.
     async fn write_batch<W: Writer>(&self, writer: &mut W, lines: &mut Vec<Bytes>) -> bool {
+        *self.shared.write_deadline.lock() = self.shared.max_write_time.map(|time| Instant::now() + time);
         let (count, written) = writer.write(lines).await;
+        *self.shared.write_deadline.lock() = None;
         let bytes = lines.drain(..count).map(|line| line.len()).sum();
         self.shared.unwritten_bytes.fetch_sub(bytes, Ordering::Relaxed);
         self.update_health(
@@ -160,7 +203,6 @@ impl Source {
     /// Updates the sink's health after a write, and logs changes.
     fn update_health(&self, written: Result<(), &(dyn std::error::Error + 'static)>) {
         let was_up = self.shared.is_up.swap(written.is_ok(), Ordering::Relaxed);
-        self.shared.up.set(i64::from(written.is_ok()));
         let sink = self.shared.name;
         if let Err(error) = written {
             Retried::Audit.failed(sink, error);
@@ -177,8 +219,6 @@ impl Source {
 
 #[cfg(test)]
 mod tests {
-    use parking_lot::Mutex;
-
     use super::*;
 
     #[tokio::test]
@@ -189,7 +229,7 @@ mod tests {
             accepted += usize::from(sink.is_up());
             sink.enqueue(Bytes::from(number.to_string()));
         }
-        assert_eq!((accepted, sink.shared.dropped.get()), (QUEUE_CAPACITY / 2, 10));
+        assert_eq!((accepted, sink.counts().dropped.get()), (QUEUE_CAPACITY / 2, 10));
         assert_eq!(source.next_batch(QUEUE_CAPACITY).await.len(), QUEUE_CAPACITY);
         assert!(sink.is_up());
         source.update_health(Err(&std::io::Error::other("full")));
@@ -210,6 +250,48 @@ mod tests {
         assert_eq!(lines.len(), 9);
         source.write_batch(&mut FlakyWriter::default(), &mut lines).await;
         assert!(sink.is_up());
+    }
+
+    #[tokio::test]
+    async fn events_that_may_be_dropped_never_take_the_sink_down() {
+        for (bytes, accepted) in [(1, QUEUE_CAPACITY / 4), (1 << 20, 3)] {
+            let (sink, _source) = Sink::new("test");
+            let line = Bytes::from(vec![b'x'; bytes]);
+            (0..QUEUE_CAPACITY).for_each(|_| sink.enqueue_if_room(line.clone()));
+            let Counts { events, dropped, dropped_by_default } = sink.counts();
+            let counts = [events, dropped, dropped_by_default].map(|counter| counter.get() as usize);
+            assert_eq!((counts, sink.is_up()), ([accepted, 0, QUEUE_CAPACITY - accepted], true));
+        }
+    }
+
+    /// A writer that takes a minute for each event.
+    struct SlowWriter;
+
+    impl Writer for SlowWriter {
+        type Error = std::io::Error;
+        const MAX_BATCH: usize = 1;
+
+        async fn write(&mut self, lines: &[Bytes]) -> (usize, Result<(), Self::Error>) {
+            tokio::time::sleep(Duration::from_secs(60)).await;
+            (lines.len(), Ok(()))
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_sink_with_a_limit_is_down_while_a_write_is_blocked() {
+        for limit in [None, Some(Duration::from_secs(1))] {
+            let (sink, source) = Sink::with_max_write_time("test", limit);
+            let stop = CancellationToken::new();
+            sink.enqueue(Bytes::from_static(b"one"));
+            let scenario = async {
+                for (seconds, is_up) in [(0, true), (2, limit.is_none()), (60, true)] {
+                    tokio::time::sleep(Duration::from_secs(seconds)).await;
+                    assert_eq!(sink.is_up(), is_up, "{limit:?} {seconds}");
+                }
+                stop.cancel();
+            };
+            tokio::join!(source.write_to(SlowWriter, stop.clone()), scenario);
+        }
     }
 
     /// A writer with batches of two, whose first `failures` writes fail.

@@ -1,4 +1,4 @@
-//! The audit policy: the resources whose reads are audited, and whose review reasons are therefore kept.
+//! The audit policy: the resources that the operator has named for auditing, and whose review reasons are therefore kept.
 //!
 //! There is no policy file. weir records at one level, `Metadata`, so the file would hold only a list of
 //! resources.
@@ -28,7 +28,12 @@ impl AuditPolicy {
 
     /// Whether a resource is audited.
     pub(crate) fn covers(&self, resource: &GroupVersionResource) -> bool {
-        self.covers_group_resource(&resource.group_resource())
+        !self.is_empty() && self.covers_group_resource(&resource.group_resource())
+    }
+
+    /// Whether it names no resource.
+    pub fn is_empty(&self) -> bool {
+        matches!(self, Self::Only(names) if names.is_empty())
     }
 
     /// Whether a resource is audited, given without a version.

@@ -102,7 +102,7 @@ impl Identity {
     }
 
     /// Whether it is a kubelet.
-    pub(super) fn is_node(&self) -> bool {
+    pub(crate) fn is_node(&self) -> bool {
         self.groups.iter().any(|group| group == NODES_GROUP)
     }
 

@@ -15,6 +15,7 @@ use tokio::time::{Instant, timeout};
 use super::outcome::Outcome;
 use super::verdict::Verdict;
 use super::{Proxy, RequestContext};
+use crate::audit::Rule;
 use crate::flow_control::{RequestGuard, identity_of};
 use crate::hub::activity::Activity;
 use crate::mirror::Mirror;
@@ -47,7 +48,7 @@ impl Proxy {
         let state = self.mirrors.state(&choice.id)?.borrow().clone();
         let MirrorState::Ready(mirror) = state else { return None };
         let is_busy = mirror.fanout().activity() == Activity::Busy;
-        (is_busy && !self.audit.covers(&request.resource)).then_some(mirror)
+        (is_busy && self.audit.rule(&request.resource) != Some(Rule::Named)).then_some(mirror)
     }
 
     async fn serve_shared(&self, parts: &Parts, request: &ReadRequest) -> Option<Outcome> {
@@ -61,7 +62,12 @@ impl Proxy {
             received: Instant::now(),
             load_timeout: self.options.load_timeout,
         };
+        let audit = self.audit_context(context, &permit).await.ok()?;
         let Verdict::Respond(response) = self.serve(context, &permit).await.ok()? else { return None };
-        response.status().is_success().then_some(Outcome::Respond(response))
+        let outcome = response.status().is_success().then_some(Outcome::Respond(response))?;
+        Some(match audit {
+            Some(audit) => outcome.with_audit(audit),
+            None => outcome,
+        })
     }
 }

@@ -14,11 +14,14 @@ import (
 	"weir.dev/tests/real/manual"
 )
 
-const resetThenReuse = "--reset-then-reuse-values"
+const (
+	resetThenReuse = "--reset-then-reuse-values"
+	noDefaultAudit = "--no-default-audit"
+)
 
 var (
-	// optionalKeys are set for one upgrade, and then removed.
-	optionalKeys = []string{"transition", "transition.keepTopology", "transition.keepShardCount", "routing.allowLockoutInRevision"}
+	// optionalKeys are set for one upgrade and then removed, or mean their default when absent.
+	optionalKeys = []string{"transition", "transition.keepTopology", "transition.keepShardCount", "routing.allowLockoutInRevision", "defaultAudit"}
 	// labelKeys hold labels, whose defaults a user removes with null.
 	labelKeys = []string{"pods.nodeSelector", "monitoring.dashboard.labels"}
 )
@@ -101,4 +104,31 @@ func TestAReleaseWithOlderDefaultsUpgradesAfterAReset(t *testing.T) {
 		t.Errorf("the Deployment lacks the user's value or the new default: %v", server)
 	}
 	r.try(t, "")
+}
+
+func TestOnlyFalseTurnsTheDefaultAuditOff(t *testing.T) {
+	t.Parallel()
+	for _, topology := range []string{"single", "sharded"} {
+		for _, value := range []string{"true", "null", "false"} {
+			for _, w := range render(t, namespace, "--set=topology="+topology, "--set=defaultAudit="+value).workloads(t) {
+				if args := w.container().Args; slices.Contains(args, noDefaultAudit) != (value == "false" && !w.isShard()) {
+					t.Errorf("with defaultAudit=%s, %s has the arguments %q", value, w.Name, args)
+				}
+			}
+		}
+	}
+}
+
+func TestAReleaseThatReusesTheValuesOf060GetsTheDefaultAudit(t *testing.T) {
+	t.Parallel()
+	r := newRelease(t, "audited", "tests/real/deploy/testdata/chart-33dcd6bd.tgz", routingOff)
+	upgrade := func(flags ...string) []string {
+		return r.install(t, r.namespace, flags...).server(t).Spec.Template.Spec.Containers[0].Args
+	}
+	if args := upgrade("--reuse-values"); slices.Contains(args, noDefaultAudit) {
+		t.Errorf("the upgraded pods have the arguments %q", args)
+	}
+	if args := upgrade("--reuse-values", "--set=defaultAudit=false"); !slices.Contains(args, noDefaultAudit) {
+		t.Errorf("with defaultAudit=false, the pods have the arguments %q", args)
+	}
 }

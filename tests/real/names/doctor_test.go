@@ -142,7 +142,8 @@ func TestDoctorChecksOnlyWhatTheRoleNeeds(t *testing.T) {
 	blind.expect(t, "success", "accepts weir's credentials", "")
 	proxy := doctor(t, config, "--role", "proxy", "--mirror", "secrets", "--upstream-authorizers", "RBAC")
 	proxy.expect(t, "success", "local authorization is on", "--upstream-authorizers")
-	proxy.expect(t, "warning", "reads of secrets are audited", "--audit-log-path")
+	proxy.expect(t, "success", "reads of secrets are audited", "")
+	doctor(t, config, "--role", "proxy", "--mirror", "secrets", "--no-default-audit").expect(t, "warning", "reads of secrets are audited", "--no-default-audit")
 	if slices.ContainsFunc(proxy, func(c check) bool { return c.Rule != nil }) {
 		t.Errorf("a proxy that is told the authorizers needs neither secrets nor /flagz: %+v", proxy)
 	}

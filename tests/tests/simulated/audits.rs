@@ -1,6 +1,7 @@
 //! Requests that a mirror serves are written to weir's audit log. While that is impossible, they pass
 //! through.
 
+mod by_default;
 mod webhook;
 
 use serde_json::{Value, json};

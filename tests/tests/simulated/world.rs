@@ -28,10 +28,10 @@ use weir_daemon::reload::ReloadMetrics;
 use weir_daemon::{Lifecycle, StopCause};
 use weir_proxy::{
     Authorizer, AuthorizerOptions, Backing, CHECK_INTERVAL, COMPACTION_INTERVAL, ClientLimiter, ClientLimits,
-    ConnectionLimits, DEFAULT_DIRECT_READS, DEFAULT_RECHECK_RATE, Drain, HEADER_TIMEOUT, IDLE_TIMEOUT,
-    Mirror, MirrorOptions, MirrorState, Mirrors, Observer, Passthrough, PodReader, Proxy, ProxyOptions,
-    ProxyParts, RbacReader, RecheckLimits, Rechecks, ResourceNames, Server as ProxyServer, ServerOptions,
-    UpstreamAuthorizers, WRITE_TIMEOUT,
+    ConnectionLimits, DEFAULT_DIRECT_READS, DEFAULT_RECHECK_RATE, DefaultAudit, Drain, HEADER_TIMEOUT,
+    IDLE_TIMEOUT, Mirror, MirrorOptions, MirrorState, Mirrors, Observer, Passthrough, PodReader, Proxy,
+    ProxyOptions, ProxyParts, RbacReader, RecheckLimits, Rechecks, ResourceNames, Server as ProxyServer,
+    ServerOptions, UpstreamAuthorizers, WRITE_TIMEOUT,
 };
 use weir_shard_node::TickNamespace;
 use weir_sim::{Churn, ChurnShape, ClusterConfig, PolicyRule, RequestLine, Sim, SimConfig, User};
@@ -120,6 +120,8 @@ pub(crate) struct Settings {
     pub(crate) recheck_qps: u32,
     /// The audited resource. Events go to [`World::audit_log`].
     pub(crate) audited: Option<&'static str>,
+    /// The audit of all other resources, which is that of a weir on loopback.
+    pub(crate) default_audit: DefaultAudit,
     /// An additional audit sink.
     pub(crate) webhook: Option<Upstream>,
     /// The observer of the proxy's requests.
@@ -209,6 +211,7 @@ impl Settings {
             authorizers: UpstreamAuthorizers::Auto,
             recheck_qps: DEFAULT_RECHECK_RATE.get(),
             audited: None,
+            default_audit: DefaultAudit::Secrets,
             webhook: None,
             observer: Observer::default(),
             resource_names: None,

@@ -2,6 +2,7 @@
 //! a per-run CA. A child that exits is restarted on the same address, but a usage error fails the start.
 //! Each reads a pipe that `weir dev` holds, so all exit when it does, however it ends.
 
+use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -18,7 +19,7 @@ use weir_peer::certs;
 
 use crate::admin_client;
 use crate::error::CliError;
-use crate::process::print_line;
+use crate::process::{is_stdout_reserved, print_line};
 use crate::report::status::StatusReport;
 
 /// Below the ephemeral port range, so that a restarted child finds its port free.
@@ -233,6 +234,9 @@ impl ChildSpec {
             while let Ok(Some(line)) = lines.next_line().await {
                 if line.starts_with("ready: ") {
                     self.ready.send_replace(true);
+                } else if line.starts_with('{') && !relay_audit_event(line).await {
+                    // The child sees the closed pipe, and passes the reads that it has to audit.
+                    return;
                 }
             }
         };
@@ -252,6 +256,15 @@ impl ChildSpec {
             Err(_) => warn!(child = %name, "child process did not exit in time; killing it"),
         }
     }
+}
+
+/// Prints a child's audit event, and returns whether that worked. A blocked output blocks the child's too.
+async fn relay_audit_event(line: String) -> bool {
+    let write = move || match is_stdout_reserved() {
+        true => writeln!(std::io::stderr(), "{line}"),
+        false => writeln!(std::io::stdout(), "{line}"),
+    };
+    matches!(tokio::task::spawn_blocking(write).await, Ok(Ok(())))
 }
 
 fn peer_flags(certificates: &Path, name: &str) -> Vec<String> {

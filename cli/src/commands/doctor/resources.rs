@@ -85,7 +85,8 @@ async fn check_audit(
 ) -> Vec<Check> {
     let mut checks = Vec::new();
     let mut audited = BTreeSet::new();
-    for name in names::non_empty(&arguments.audit) {
+    let named = arguments.named();
+    for name in names::non_empty(&named) {
         if name == "*" {
             audited.extend(mirrored.iter().cloned());
             continue;
@@ -99,18 +100,16 @@ async fn check_audit(
             }
         }
     }
+    let secrets = GroupResource::parse("secrets");
+    if !arguments.is_on() && mirrored.contains(&secrets) {
+        let check = Check::new("reads of secrets are audited");
+        let check = check.warn("reads of secrets are not audited", "reads from a mirror are in no audit log");
+        checks.push(check.with_remedy("remove --no-default-audit"));
+    }
+    audited.extend((!arguments.no_default_audit).then_some(secrets));
     let both: Vec<_> = audited.intersection(mirrored).map(ToString::to_string).collect();
     if !both.is_empty() {
-        let check = Check::new(format!("reads of {} are audited", both.join(", ")));
-        checks.push(match arguments.has_sink() {
-            true => check,
-            false => check
-                .warn(
-                    format!("reads of {} are not audited", both.join(", ")),
-                    "reads from a mirror are in no audit log",
-                )
-                .with_remedy("set --audit-log-path or --audit-webhook-config-file"),
-        });
+        checks.push(Check::new(format!("reads of {} are audited", both.join(", "))));
     }
     checks
 }

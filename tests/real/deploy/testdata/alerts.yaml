@@ -225,7 +225,7 @@ tests:
           - {labels: '{alertname="WeirMemoryCeilingReached", pod="a"}', value: 1}
       - {expr: *firing, eval_time: 25m, exp_samples: []}
 
-  # The sink of pod a is down, that of pod b loses events, and that of pod c works.
+  # The sink of pod a is down, that of pod b loses events, and that of pod c drops only events that it may drop.
   - name: WeirAuditFailing
     interval: 1m
     input_series:
@@ -240,6 +240,8 @@ tests:
         values: 1x30
       - series: 'weir_audit_lost_total{job="weir", namespace="weir", pod="c", sink="webhook"}'
         values: 7x30
+      - series: 'weir_audit_lost_total{job="weir", namespace="weir", pod="c", sink="webhook", policy="default"}'
+        values: 0+5x30
     promql_expr_test:
       - {expr: *firing, eval_time: 4m, exp_samples: []}
       - expr: *firing

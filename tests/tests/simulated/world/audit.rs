@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use weir_daemon::Lifecycle;
-use weir_proxy::{Audit, AuditPolicy, FileOptions, LogFile, Sink, Webhook};
+use weir_proxy::{Audit, AuditOptions, AuditPolicy, FileOptions, LogFile, Sink, Webhook};
 
 use super::cluster::Directory;
 use super::{Settings, World};
@@ -30,7 +30,7 @@ impl Settings {
             sinks.push(sink);
             lifecycle.spawn("audit webhook", Webhook::new(to).run(source, lifecycle.token().clone()));
         }
-        (Audit::new(audited.clone(), sinks), audited)
+        (Audit::new(AuditOptions { named: audited.clone(), default: self.default_audit }, sinks), audited)
     }
 }
 
