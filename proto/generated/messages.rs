@@ -454,7 +454,8 @@ pub struct Prove {
     /// Whether the feed should catch up to the revision promptly.
     #[prost(bool, tag = "5")]
     pub wants_catch_up: bool,
-    /// Whether to include a digest of each object's bytes, if the content is requested.
+    /// Whether to include a digest of each object's bytes, if the content is requested. For a built-in resource, the
+    /// content is then a sample: the first 200 objects of the scope, in the mirror's format.
     #[prost(bool, tag = "6")]
     pub wants_digests: bool,
     /// A history to invalidate, because its content was found to differ from upstream. The feed drops it and
@@ -468,6 +469,9 @@ pub struct Prove {
     /// only its own objects.
     #[prost(message, optional, tag = "9")]
     pub part: ::core::option::Option<Scope>,
+    /// Whether the feed should compare its subscribers' bytes with upstream's, as after a new release.
+    #[prost(bool, tag = "10")]
+    pub doubts_bytes: bool,
 }
 /// The result of one upstream probe that was sent after the request arrived. It advances no frontier.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -72,11 +72,11 @@ fn feed() -> BoxedStrategy<AnyMessage> {
     let subscribe = (versions, range(), option::of(version()), history(), option::of(writer())).prop_map(
         |(versions, range, after, history, writer)| Subscribe { versions, range, after, history, writer },
     );
-    let prove = (mirror(), scope(), any::<[bool; 4]>(), option::of(history()), option::of(scope())).prop_map(
+    let prove = (mirror(), scope(), any::<[bool; 5]>(), option::of(history()), option::of(scope())).prop_map(
         |(
             mirror,
             scope,
-            [wants_entries, wants_catch_up, wants_digests, wants_tick],
+            [wants_entries, wants_catch_up, wants_digests, wants_tick, doubts_bytes],
             invalid_history,
             part,
         )| Prove {
@@ -88,6 +88,7 @@ fn feed() -> BoxedStrategy<AnyMessage> {
             invalid_history,
             wants_tick,
             part,
+            doubts_bytes,
         },
     );
     let entry = (key(), ".{1,9}", version(), option::of(any::<u64>()))

@@ -6,8 +6,7 @@
 //! revisions past events that they never received and must not resume from them.
 //!
 //! Proxies run the check, because they can read the objects of all shards, whereas a feed only hands objects
-//! on. The bytes of built-in objects are not compared: that is expensive, and they change only with the
-//! apiserver's release.
+//! on. Other bytes of built-in objects are no fault of the mirror, so `defaults` handles them apart.
 //!
 //! A plain relist cannot replace the new history. The new list may have the same revision as the wrong
 //! content, so nothing would tell the two apart, and a client that has missed an event could resume at
@@ -15,6 +14,7 @@
 //! client's revision, which is past the missed event. The client gets 410, and lists again.
 
 pub(crate) mod counts;
+mod defaults;
 mod sampling;
 pub(super) mod suspension;
 
@@ -76,6 +76,8 @@ pub(super) struct ConsistencyChecker<'a> {
     suspension: Suspension<'a>,
     /// The time from which the next periodic check is due.
     next_check: Instant,
+    /// The scope in which the last check found other bytes of built-in objects.
+    doubted_scope: Option<Scope>,
 }
 
 /// Counts the objects in `part` that differ between upstream's `content` and the mirror at `at`. `None` if the
@@ -118,6 +120,7 @@ impl<'a> ConsistencyChecker<'a> {
             counts,
             suspension,
             next_check: after_about(interval),
+            doubted_scope: None,
         }
     }
 
@@ -159,13 +162,16 @@ impl<'a> ConsistencyChecker<'a> {
             result = result.max(self.check(&sample).await);
         }
         match result {
-            CheckResult::Equal => self.suspension.on_success(),
+            CheckResult::Equal => {
+                self.suspension.on_success();
+                Box::pin(self.check_defaults()).await;
+            }
             CheckResult::Unknown => {
                 let error = std::io::Error::other("the periodic check has no result");
                 Retried::Comparison.failed_with_delay(&self.mirror.spec().id, &error, RETRY_INTERVAL);
                 self.retry_soon();
             }
-            CheckResult::Different => {}
+            CheckResult::Different => self.doubted_scope = None,
         }
     }
 

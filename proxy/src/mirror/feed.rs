@@ -167,7 +167,17 @@ impl Feed {
     pub async fn invalidate(&self, history: History) {
         match self {
             Self::Local(feed) => feed.invalidate(history),
-            Self::Remote(feed) => feed.invalidate(history).await,
+            Self::Remote(feed) => {
+                feed.tell_all(Prove { invalid_history: Some(history), ..feed.base_request() }).await
+            }
+        }
+    }
+
+    /// Asks each reachable feed to compare the mirror's bytes with upstream's; see [`FeedHandle::doubt_bytes`].
+    pub(crate) async fn doubt_bytes(&self) {
+        match self {
+            Self::Local(feed) => feed.doubt_bytes(),
+            Self::Remote(feed) => feed.tell_all(Prove { doubts_bytes: true, ..feed.base_request() }).await,
         }
     }
 
@@ -258,10 +268,8 @@ impl RemoteFeed {
         None
     }
 
-    /// Invalidates `history` on all nodes, since they may follow different feeds. Nodes without a feed ignore
-    /// it.
-    async fn invalidate(&self, history: History) {
-        let prove = Prove { invalid_history: Some(history), ..self.base_request() };
+    /// Sends a request to all nodes, since they may follow different feeds. Nodes without a feed ignore it.
+    async fn tell_all(&self, prove: Prove) {
         let request = ProveRequest::probe(prove);
         join_all(self.reachable().iter().map(|peer| peer.probe(&request))).await;
     }

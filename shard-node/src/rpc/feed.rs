@@ -149,6 +149,9 @@ async fn prove_at(
     if let Some(history) = prove.invalid_history {
         feed.invalidate(history);
     }
+    if prove.doubts_bytes {
+        feed.doubt_bytes();
+    }
     if prove.wants_tick {
         return Some(proof(feed.tick().await?, None));
     }

@@ -1,6 +1,8 @@
 //! Self-checks compare a mirror with upstream's lists. They detect and count lost events and silent changes,
 //! and rebuild the mirror.
 
+mod defaults;
+
 use std::time::Duration;
 
 use tokio::time::Instant;

@@ -20,8 +20,7 @@ const OBJECTS_PER_RANGE: u128 = 8;
 
 impl ConsistencyChecker<'_> {
     /// Lists a sampled scope from upstream. Custom resources are compared by digest too, if a scope is small
-    /// enough. Built-in objects change bytes at the same resourceVersion only on an upstream upgrade, which
-    /// feeds detect.
+    /// enough. The bytes of built-in objects have a sample of their own.
     pub(super) async fn sample(&self) -> Option<UpstreamSample> {
         let details: &[Detail] = match self.mirror.spec().form {
             JsonForm::BuiltIn => &[Detail::Metadata],
@@ -42,7 +41,7 @@ impl ConsistencyChecker<'_> {
 
     /// Samples a namespace. `Some(None)` means the whole resource, which has at most `max_objects`; `None`
     /// means that sampling failed.
-    async fn sample_namespace(&self, max_objects: usize) -> Option<Option<Arc<str>>> {
+    pub(super) async fn sample_namespace(&self, max_objects: usize) -> Option<Option<Arc<str>>> {
         let shards = self.mirror.shards();
         let at = self.mirror.newest()?;
         let all = Arc::new(Interest::all_of(Scope::default()));

@@ -55,13 +55,18 @@ impl Probe {
     pub(crate) async fn send(self, requests: Vec<ProbeRequest>) -> Result<ProbeResponse, WatchError> {
         let empty = self.response(None);
         let is_scope_probe = matches!(self.topic, ProbeTopic::Scope(..));
+        // A sample of large objects can outlast the timeout of its body on a connection that works.
+        let is_sample = matches!(self.topic, ProbeTopic::Scope(_, detail) if detail.is_sample(&self.spec));
         let result = match self.topic {
             ProbeTopic::Newest => self.newest(requests).await,
             ProbeTopic::Scope(..) => self.scope(requests).await,
             ProbeTopic::Tick => return Ok(self.tick(requests).await),
         };
         match result {
-            Err(error) if affects_only_the_probe(&error, is_scope_probe) => {
+            Err(error)
+                if affects_only_the_probe(&error, is_scope_probe)
+                    || (is_sample && matches!(error, RequestError::Body { .. })) =>
+            {
                 let is_server_error = error.code().is_some_and(|code| code >= 500);
                 let rejection = Some(ProbeRejection { is_server_error, retry_after: error.retry_after() });
                 let error: &dyn std::error::Error = &error;

@@ -7,6 +7,7 @@
 //! Equal content does not imply an equal log: an object that was created and deleted in between leaves no
 //! trace here, and its two events are still to come. So a comparison never advances a frontier.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use http::{HeaderMap, Response};
 use hyper::body::Incoming;
 use weir_core::ResourceVersion;
 use weir_core::interest::{MAX_COMPARED_COLLECTION, MAX_COMPARED_SCOPE, Scope};
-use weir_core::mirror::{Format, MirrorSpec};
+use weir_core::mirror::{Format, JsonForm, MirrorSpec};
 use weir_core::object::ObjectSchema;
 use weir_core::{Object, ObjectKey, RequestTarget, fnv1a64};
 use weir_upstream::{Connection, Purpose};
@@ -41,7 +42,8 @@ const LIMIT_MARGIN: usize = 16;
 pub enum Detail {
     /// Key, uid and resourceVersion.
     Metadata,
-    /// Also a digest of its bytes, which a new CRD default changes without a new resourceVersion.
+    /// Also a digest of its bytes, which a new default changes without a new resourceVersion. For a built-in resource, the
+    /// content is a sample: the scope's first page.
     Bytes,
 }
 
@@ -106,10 +108,11 @@ async fn fetch_page(
     }
     let path = target.to_string();
     let body_error = |source| RequestError::Body { path: path.clone(), source };
-    let response = request::get_for(Purpose::Proof, connection, &path, detail.accept()).await?;
+    let response = request::get_for(Purpose::Proof, connection, &path, &detail.accept(spec)).await?;
     // The scope cannot be probed again until this read ends.
     let read = tokio::time::timeout(BODY_TIMEOUT, decode_list(response, detail)).await;
-    read.unwrap_or_else(|_| Err("timed out".into())).map_err(body_error)
+    let content = read.unwrap_or_else(|_| Err("timed out".into())).map_err(body_error)?;
+    Ok(ScopeContent { is_whole: content.is_whole || detail.is_sample(spec), ..content })
 }
 
 /// The format of a list, by its `Content-Type`.
@@ -140,10 +143,16 @@ impl Detail {
         }
     }
 
-    fn accept(self) -> &'static str {
+    /// Whether the first page stands for the scope. Such content proves nothing about the objects that it lacks.
+    pub(super) fn is_sample(self, spec: &MirrorSpec) -> bool {
+        self == Self::Bytes && spec.form == JsonForm::BuiltIn
+    }
+
+    fn accept(self, spec: &MirrorSpec) -> Cow<'static, str> {
         match self {
-            Self::Metadata => ACCEPT_METADATA_LIST,
-            Self::Bytes => "application/json",
+            Self::Metadata => ACCEPT_METADATA_LIST.into(),
+            Self::Bytes if self.is_sample(spec) => spec.id.accept_list().into(),
+            Self::Bytes => "application/json".into(),
         }
     }
 }
@@ -193,6 +202,11 @@ impl ScopeEntry {
         })
     }
 
+    /// Whether an object is the same version, and differs only in its bytes.
+    pub fn has_other_bytes(&self, object: &Object) -> bool {
+        self.rv == object.rv() && *self.uid == *object.uid() && !self.matches(object)
+    }
+
     pub(super) fn matches(&self, object: &Object) -> bool {
         self.rv == object.rv()
             && *self.uid == *object.uid()
@@ -204,6 +218,7 @@ impl ScopeEntry {
 mod tests {
     use bytes::Bytes;
     use weir_core::GroupVersionResource;
+    use weir_core::mirror::Representation;
     use weir_core::protobuf::Message;
     use weir_core::selector::FieldTable;
 
@@ -276,6 +291,25 @@ mod tests {
             ScopeEntry::read(b"{}", &ObjectSchema::bare(), Detail::Metadata).is_err(),
             "no resourceVersion"
         );
+    }
+
+    #[test]
+    fn only_the_bytes_of_built_in_objects_are_a_sample_in_the_mirrors_format() {
+        for (form, format, is_sample) in [
+            (JsonForm::BuiltIn, Format::Json, true),
+            (JsonForm::BuiltIn, Format::Protobuf, true),
+            (JsonForm::Custom, Format::Json, false),
+        ] {
+            let id =
+                GroupVersionResource::new("g", "v1", "things").mirrored_as(Representation::Objects(format));
+            let schema = Arc::new(ObjectSchema::bare());
+            let spec = MirrorSpec { id, kind: "Thing".into(), is_namespaced: true, form, schema };
+            assert_eq!(Detail::Bytes.accept(&spec), format.media_type());
+            assert_eq!(
+                (Detail::Bytes.is_sample(&spec), Detail::Metadata.is_sample(&spec)),
+                (is_sample, false)
+            );
+        }
     }
 
     #[test]

@@ -8,6 +8,7 @@ use weir_daemon::backoff::Backoff;
 
 use super::FeedHandle;
 use crate::feed::consistency::{CachedComparison, Comparison};
+use crate::feed::ring::Ring;
 
 /// A periodic comparison is reused for this multiple of its duration, so that any number of proxies keep
 /// upstream busy with it for at most 1 % of the time.
@@ -18,6 +19,14 @@ impl FeedHandle {
     /// if a shard or upstream is unavailable.
     pub async fn compare(&self) -> Option<Comparison> {
         Box::pin(self.compare_at_position()).await
+    }
+
+    /// Has the subscribers' bytes compared with upstream's as after a new release, at most once a day.
+    pub fn doubt_bytes(&self) {
+        let Some(source) = self.consistency.source.lock().clone() else { return };
+        if self.update_ring(Ring::doubt_bytes) {
+            warn!(resource = %source.spec.id, "upstream serializes unchanged objects differently; comparing all of them");
+        }
     }
 
     /// Makes the pending comparisons. Runs until dropped.

@@ -12,7 +12,8 @@
 //!
 //! Always relisting would end all watches, although most resources are unchanged. The shards compute their
 //! digests for the comparison, since keeping digests in the feed would cost memory and work for every event.
-//! The periodic check is no substitute: it compares the content only of a sample of custom resources.
+//! The periodic check is no substitute: it compares the bytes only of a sample. If those of a built-in resource
+//! differ, as after a change of a feature gate, it asks for this comparison.
 
 use std::sync::Arc;
 use std::time::Duration;

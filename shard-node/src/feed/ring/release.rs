@@ -5,6 +5,7 @@
 //! feed relists for all subscribers.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use weir_core::message::FeedMessage;
 use weir_core::release::{ContentRelease, MirrorDigest, Release, ReleaseAnnouncement};
@@ -15,6 +16,8 @@ use super::subscriber::{Stage, Subscriber};
 
 /// The release of content that needs a digest although no release is known to have changed.
 const UNVERIFIED: &str = "in doubt";
+/// Apiservers with different feature gates would otherwise cause a relist whenever the feed has moved between them.
+const MIN_DOUBT_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
 
 /// The release that serializes the current events.
 #[derive(Debug, Default)]
@@ -22,6 +25,8 @@ pub(super) struct ReleaseState {
     release: Option<Release>,
     /// The digest of the collection when that release took over, for subscribers that had content then.
     digest: Option<MirrorDigest>,
+    /// When a doubt about the bytes was last accepted, by the ring's clock.
+    doubted_at: Option<Duration>,
 }
 
 /// The prerequisite for delivering a release's events.
@@ -71,6 +76,19 @@ impl Ring {
                 subscriber.writer = ContentRelease::Release(Release::named(UNVERIFIED));
             }
         }
+    }
+
+    /// Asks for a digest, since upstream seems to serialize some objects differently within one release. Returns false if
+    /// that was done too recently, or the release is unknown.
+    pub(crate) fn doubt_bytes(&mut self) -> bool {
+        let is_recent = self.serializer.doubted_at.is_some_and(|at| self.now < at + MIN_DOUBT_INTERVAL);
+        if is_recent || self.serializer.release.is_none() {
+            return false;
+        }
+        self.serializer.doubted_at = Some(self.now);
+        self.mark_release_unverified();
+        self.has_new_demand = true;
+        true
     }
 
     /// The release that serialized the ring's content, if known.

@@ -82,3 +82,16 @@ fn a_list_of_the_previous_release_is_discarded() {
     assert_eq!([read(&mut ring, ONE), read(&mut ring, OTHER)], [[""; 0]; 2]);
     assert_eq!(ring.demand(), LIST_DEMAND);
 }
+
+#[test]
+fn a_doubt_about_the_bytes_asks_for_a_digest_once_a_day() {
+    let mut ring = ring([(2, 9)]);
+    ring.set_release(release(37), None);
+    ring.subscribe(ONE, serialized_by(9, ContentRelease::Release(release(37))));
+    for (hours, is_accepted) in [(2, true), (4, false), (25, false), (26, true)] {
+        ring.pass_time(Duration::from_secs(hours * 3_600));
+        assert_eq!((ring.doubt_bytes(), ring.demand().rewritten), (is_accepted, is_accepted), "{hours}");
+        ring.set_release(release(37), Some(MirrorDigest::new(rv(9))));
+        assert_eq!(read(&mut ring, ONE) == ["release 37 at 9"], is_accepted, "{hours}");
+    }
+}
