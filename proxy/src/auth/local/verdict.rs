@@ -67,7 +67,7 @@ impl LocalVerdict {
         match self.rbac {
             InputState::Unavailable => (
                 "weir may not list and watch roles and their bindings, or there are too many to index",
-                Some("grant the role weir-proxy, which `weir rbac` prints"),
+                Some("grant the role weir:proxy, which `weir rbac` prints"),
             ),
             InputState::Loading => ("the roles and their bindings have not been loaded yet", None),
             _ if self.chain.reason == Reason::Flag => ("--upstream-authorizers names the authorizers", None),
@@ -86,7 +86,7 @@ fn explain_empty_chain(reason: Reason) -> (&'static str, Option<&'static str>) {
         ),
         Reason::Forbidden => (
             "weir may not get /flagz",
-            Some("grant the role weir-local-authorization, which `weir rbac --local-authorization` prints"),
+            Some("grant the role weir:local-authorization, which `weir rbac --local-authorization` prints"),
         ),
         Reason::Unsupported => {
             ("the apiserver does not serve /flagz, which is on by default since 1.36", Some(NAME_THEM))
