@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use http::{HeaderValue, Response};
+use tokio::time::Instant;
 use weir_core::mirror::Health;
 use weir_core::options::{Freshness, GetIntent, ListOptions, PathForm, WatchListGate, request_timeout};
 use weir_core::{ObjectKey, Status};
@@ -125,6 +126,10 @@ impl MirrorRead<'_> {
         let mut options = ListOptions::decode(&self.context.request.query)?;
         options.validate(WatchListGate::On)?;
         let scope = resolve_scope(&self.mirror, &options, namespace, name)?;
+        // Some shards can advance while another holds back the frontier, by which the horizon is judged.
+        if scope.interest.shard.is_some() && self.permit.horizon().is_some_and(|at| at < Instant::now()) {
+            return Ok(Verdict::free(Pass::OldAllow));
+        }
         let read = async {
             if options.is_watch(path) {
                 self.watch(&scope, &options).await

@@ -348,7 +348,7 @@ impl Fanout {
         }
         // Lists and hubs can be a moment ahead of the published frontier.
         let merged = self.state.lock().merges.frontier();
-        // Without one shard the frontier stands still, while a watch of the others gets their changes.
+        // Without one shard, the frontier says nothing about the others.
         let Some(window) = self.shards.window() else { return true };
         let readable = window.frontier.max(merged);
         let published = *self.frontier.borrow();

@@ -145,6 +145,22 @@ async fn a_watch_that_opens_after_its_horizon_ends_before_the_next_change_and_is
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_shard_is_read_in_an_outage_only_before_the_horizon() {
+    let world = start_with_direct_nodes(UpstreamAuthorizers::None).await;
+    let bob = world.client.with_token(BOB);
+    let half = "shardSelector=shardRange(object.metadata.uid,%270x0%27,%270x8000000000000000%27)";
+    let path = format!("{}&{half}", watch_path(&world));
+    let open = bob.watch(&path).await.assert_mirrored();
+    stop_apiservers(&world);
+    wait(60).await;
+    drop(open);
+    wait(1).await;
+    drop(bob.watch(&path).await.assert_mirrored());
+    wait(20).await;
+    assert_eq!(bob.open(&path).await.code, 429);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_watch_with_a_review_of_four_minutes_ago_is_renewed_through_an_outage() {
     for topology in Topology::BOTH {
         let world = start(UpstreamAuthorizers::None, |settings| settings.topology = topology).await;
