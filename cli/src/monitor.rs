@@ -68,7 +68,8 @@ pub(crate) struct Monitor {
     mirrors: OnceLock<(MirrorOwner, Upstream)>,
     memory: OnceLock<Box<dyn Fn() -> Memory + Send + Sync>>,
     handler: OnceLock<(Observer, Authorizer)>,
-    siblings: OnceLock<NodeAddress>,
+    /// The DNS names of weir's own pods.
+    siblings: Mutex<Vec<NodeAddress>>,
 }
 
 impl Monitor {
@@ -94,7 +95,7 @@ impl Monitor {
             mirrors: OnceLock::new(),
             memory: OnceLock::new(),
             handler: OnceLock::new(),
-            siblings: OnceLock::new(),
+            siblings: Mutex::default(),
         });
         let record = |monitor: &Self| {
             let sample = monitor.sample();
@@ -140,13 +141,14 @@ impl Monitor {
         self.memory.get_or_init(|| Box::new(measure));
     }
 
-    /// Attaches the name of `--siblings`, whose addresses may read `/addresses`.
+    /// Attaches the name of `--siblings` or `--nodes-dns`, whose addresses may read `/addresses`.
     pub(crate) fn attach_siblings(&self, name: NodeAddress) {
-        self.siblings.get_or_init(|| name);
+        self.siblings.lock().push(name);
     }
 
     fn is_sibling(&self, peer: IpAddr) -> bool {
-        self.siblings.get().is_some_and(|name| crate::siblings::includes(name, peer))
+        let names = self.siblings.lock().clone();
+        names.iter().any(|name| crate::siblings::includes(name, peer))
     }
 
     fn json_route<T: Serialize + 'static>(

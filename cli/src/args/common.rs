@@ -54,7 +54,7 @@ pub(crate) struct NodesArguments {
     /// DNS name of the shard nodes, such as a headless Service. It is resolved every 5 s.
     #[arg(long, value_name = "NAME:PORT", requires = "shards", value_parser = parse::node_address)]
     #[arg(help_heading = heading::NODES)]
-    nodes_dns: Option<NodeAddress>,
+    pub(crate) nodes_dns: Option<NodeAddress>,
     /// Number of shards, required with --nodes-dns.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     #[arg(help_heading = heading::NODES)]

@@ -58,6 +58,9 @@ pub(crate) async fn proxy(arguments: ProxyArguments) -> Result<(), CliError> {
     let process = Process::init("proxy", &listen.common)?;
     client_kubeconfig::protect(&listen, peers.paths())?;
     let tls = assemble::peer_tls(&process, peers, Caller::Proxy)?;
+    if let (Some(monitor), Some(name)) = (&process.monitor, &nodes.nodes_dns) {
+        monitor.attach_siblings(name.clone());
+    }
     let members = nodes.members(&process.lifecycle)?;
     let upstream = upstream.load(&process.lifecycle).await?;
     assemble::start_routing(&process, routing, &listen, &upstream).await?;

@@ -27,6 +27,7 @@ func TestDoctorNamesPodsThatHaveNotComeBack(t *testing.T) {
 				awaitReport(t, inPod, restart)
 			} else {
 				assertContains(t, sh(t, inPod+" --role proxy"), "‼ routed pods cannot be checked", "administrator's kubeconfig")
+				awaitReport(t, "kubectl --namespace weir exec weir-shard-0-0 -- weir doctor --in-cluster --role shard", restart)
 			}
 
 			t.Run("stranger", testAddressesAreHidden)

@@ -83,7 +83,7 @@ impl Cluster<'_> {
             };
             if response.status() == StatusCode::FORBIDDEN {
                 return Err(
-                    "it serves that only to loopback and to the ready pods that its --siblings names".into(),
+                    "it serves that only to loopback and to the pods that its --siblings or --nodes-dns names".into(),
                 );
             }
             let report = serde_json::from_slice(response.body());
