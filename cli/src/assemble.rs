@@ -12,10 +12,10 @@ use weir_daemon::clients::{ClientPort, ClientTls};
 use weir_daemon::memory_pressure::MemoryPressure;
 use weir_peer::{Caller, PeerTls};
 use weir_proxy::{
-    AccessLog, Audit, AuditOptions, AuditPolicy, Authorizer, AuthorizerOptions, Backing, Console, Drain,
-    LocalReplicaOptions, LogFile, MirrorMetrics, MirrorOptions, Mirrors, Observer, Passthrough, PodReader,
-    Proxy, ProxyOptions, ProxyParts, RbacReader, RecheckLimits, Rechecks, ReplicaMetrics, Server,
-    ServerOptions, Sink, Webhook,
+    AccessLog, Audit, AuditOptions, AuditPolicy, Authorizer, AuthorizerOptions, Backing, Console,
+    DefaultAudit, Drain, LocalReplicaOptions, LogFile, MirrorMetrics, MirrorOptions, Mirrors, Observer,
+    Passthrough, PodReader, Proxy, ProxyOptions, ProxyParts, RbacReader, RecheckLimits, Rechecks,
+    ReplicaMetrics, Server, ServerOptions, Sink, Webhook,
 };
 use weir_shard_node::TickNamespace;
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
@@ -72,9 +72,7 @@ pub(crate) async fn serve_clients(
     listen.audit.warn_of_unaudited(&policy);
     let ClientDrain { drain, .. } =
         process.clients.get_or_init(|| ClientDrain { drain: Drain::new(), duration: listen.drain });
-    let default = listen.audit.default_for(address);
-    let audit = Audit::new(AuditOptions { named: audited.clone(), default }, audit_sinks);
-    process.metrics.with_registry(|registry| audit.register(registry));
+    let audit = new_audit(process, audited.clone(), listen.audit.default_for(address), audit_sinks);
     // After the last usage error, so that no connection warning precedes its message.
     crate::version_check::spawn(&upstream, lifecycle);
     let authorizer = start_authorizer(process, listen, &upstream, &mirrors, audited);
@@ -100,6 +98,12 @@ pub(crate) async fn serve_clients(
     }
     process.readiness.started();
     Ok(address)
+}
+
+fn new_audit(process: &Process, named: AuditPolicy, default: DefaultAudit, sinks: Vec<Sink>) -> Audit {
+    let audit = Audit::new(AuditOptions { named, default }, sinks);
+    process.metrics.with_registry(|registry| audit.register(registry));
+    audit
 }
 
 fn server_options(listen: &ListenArguments) -> ServerOptions {

@@ -78,10 +78,7 @@ pub(crate) async fn shard(arguments: ShardArguments) -> Result<(), CliError> {
     let lifecycle = process.lifecycle.clone();
     let tls = assemble::peer_tls(&process, peers, Caller::Shard { index, count })?;
     let members = nodes.members(&lifecycle)?;
-    if members.shards() != count {
-        let shards = members.shards();
-        return Err(CliError::Usage(format!("--shard: {index}/{count}, but the nodes hold {shards} shards")));
-    }
+    check_shard_count(index, count, members.shards())?;
     let port = PeerPort::bind(listen, tls.clone()).map_err(|error| CliError::usage("--listen", error))?;
     let address = port.local_address();
     let upstream = upstream.load(&lifecycle).await?;
@@ -129,6 +126,13 @@ pub(crate) async fn shard(arguments: ShardArguments) -> Result<(), CliError> {
         print_line(&format!("ready: {address}"));
     }
     process.run().await
+}
+
+fn check_shard_count(index: usize, count: usize, shards: usize) -> Result<(), CliError> {
+    if shards == count {
+        return Ok(());
+    }
+    Err(CliError::Usage(format!("--shard: {index}/{count}, but the nodes hold {shards} shards")))
 }
 
 /// Resolves `--mirror` and `--preload`.

@@ -168,7 +168,7 @@ impl Feed {
         match self {
             Self::Local(feed) => feed.invalidate(history),
             Self::Remote(feed) => {
-                feed.tell_all(Prove { invalid_history: Some(history), ..feed.base_request() }).await
+                feed.tell_all(Prove { invalid_history: Some(history), ..feed.base_request() }).await;
             }
         }
     }

@@ -385,10 +385,8 @@ impl World {
         let origin = Origin::Kubeconfig { path: Some(directory.0.join("kubeconfig")), context: None };
         let tasks = Lifecycle::new();
         let relays: Vec<_> = instances.iter().map(|_| Relays::new(tasks.clone())).collect();
-        let own = UpstreamOptions {
-            origin,
-            urls: cluster::urls(&instances, settings.has_relays.then_some(&relays)),
-        };
+        let urls = cluster::urls(&instances, settings.has_relays.then_some(&relays));
+        let own = UpstreamOptions { origin, urls };
         let mut options = own.clone();
         if settings.has_direct_nodes {
             options.urls = cluster::urls(&instances, None);
