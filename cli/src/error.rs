@@ -2,8 +2,6 @@
 
 use std::process::ExitCode;
 
-use crate::output;
-
 /// A fatal error.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CliError {
@@ -53,19 +51,5 @@ impl CliError {
             Self::Unmet(_) => ExitCode::from(4),
             Self::Failed { .. } | Self::Stopped(_) | Self::Reported => ExitCode::FAILURE,
         }
-    }
-}
-
-/// Prints the error as the last line of stderr. The process must exit next.
-pub(crate) fn report(error: &CliError) {
-    // Tasks may still be running. The lock is never released, so their log lines cannot follow.
-    std::mem::forget(std::io::stderr().lock());
-    match error {
-        CliError::Usage(_) | CliError::Stopped(_) | CliError::InvalidResults(_) => {
-            output::note(&format!("weir: {error}"));
-        }
-        CliError::Unmet(misses) => misses.iter().for_each(|miss| output::note(&format!("weir: {miss}"))),
-        CliError::Failed { operation, source } => output::note(&format!("weir: {operation}: {source:#}")),
-        CliError::Reported => {}
     }
 }

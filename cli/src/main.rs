@@ -106,7 +106,7 @@ fn main() -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            error::report(&error);
+            output::report_error(&error);
             error.exit_code()
         }
     }

@@ -44,6 +44,20 @@ pub(crate) fn note(line: &str) {
     let _ = std::io::stderr().write_all(format!("{}\n", escape::line(line)).as_bytes());
 }
 
+/// Prints the error as the last line of stderr. The process must exit next.
+pub(crate) fn report_error(error: &CliError) {
+    // Tasks may still be running. The lock is never released, so their log lines cannot follow.
+    std::mem::forget(std::io::stderr().lock());
+    match error {
+        CliError::Usage(_) | CliError::Stopped(_) | CliError::InvalidResults(_) => {
+            note(&format!("weir: {error}"));
+        }
+        CliError::Unmet(misses) => misses.iter().for_each(|miss| note(&format!("weir: {miss}"))),
+        CliError::Failed { operation, source } => note(&format!("weir: {operation}: {source:#}")),
+        CliError::Reported => {}
+    }
+}
+
 fn write_stdout(text: &str) -> Result<bool, CliError> {
     let mut stdout = std::io::stdout().lock();
     match stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) {
