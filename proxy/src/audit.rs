@@ -32,6 +32,7 @@ pub use self::rule::DefaultAudit;
 pub(crate) use self::rule::Rule;
 pub use self::sink::Sink;
 use self::sink::Sinks;
+use crate::auth::UserLookup;
 use crate::auth::audit_policy::AuditPolicy;
 
 /// The audit policy and its sinks. Clones share them.
@@ -75,6 +76,11 @@ impl Audit {
             return None;
         }
         if named.covers(resource) { Some(Rule::Named) } else { default.rule(resource) }
+    }
+
+    /// Has a token's user looked up for its later reads.
+    pub(crate) fn look_up(&self, lookup: UserLookup) {
+        self.0.lookups.start(lookup);
     }
 
     /// Whether all sinks accept events.

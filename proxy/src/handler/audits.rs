@@ -39,7 +39,12 @@ impl Proxy {
         };
         match user {
             PermitUser::Known(user) => Ok((!rule.leaves_out(&user)).then(|| with_user(user))),
-            PermitUser::Refused(_) if rule != Rule::DefaultOthers => Err(passed()),
+            PermitUser::Refused(lookup) if rule != Rule::DefaultOthers => {
+                if let Some(lookup) = lookup {
+                    self.audit.look_up(*lookup);
+                }
+                Err(passed())
+            }
             PermitUser::Refused(None) => Ok(Some(with_user(Arc::default()))),
             PermitUser::Unknown(lookup) | PermitUser::Refused(Some(lookup)) => {
                 Ok(Some(with_user(Arc::default()).with_lookup(lookup)))

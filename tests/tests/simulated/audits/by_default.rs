@@ -181,6 +181,16 @@ async fn a_refused_lookup_is_repeated_after_a_minute() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_reader_of_secrets_alone_returns_to_the_mirror_a_minute_after_a_refusal() {
+    let world = start(|_| {}).await;
+    list_with_fault(&world, SECRETS, || refuse_reviews(&world, 1, 403)).await;
+    sleep(Duration::from_secs(60)).await;
+    assert_eq!(world.client.get(SECRETS).await.answered_by(), "passed; audit");
+    sleep(Duration::from_secs(1)).await;
+    world.client.get(SECRETS).await.assert_mirrored();
+}
+
+#[tokio::test(start_paused = true)]
 async fn while_the_sink_is_down_secrets_are_passed_under_the_limiter_and_other_events_are_dropped() {
     let world = start(|settings| settings.fallback_watches = 1).await;
     std::fs::remove_dir_all(world.audit_log().parent().unwrap()).unwrap();
