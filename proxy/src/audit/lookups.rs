@@ -12,6 +12,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
+use tokio_util::task::task_tracker::TaskTrackerToken;
 use weir_daemon::backoff::Backoff;
 
 use super::event::Event;
@@ -54,6 +55,7 @@ struct Completion {
     lookups: Arc<Lookups>,
     key: CallerKey,
     user: Option<Arc<Identity>>,
+    _writers: Vec<TaskTrackerToken>,
 }
 
 impl Lookups {
@@ -80,7 +82,7 @@ impl Lookups {
                 }
             }
         };
-        let completion = Completion { lookups: self.clone(), key, user: None };
+        let completion = Completion { lookups: self.clone(), key, user: None, _writers: self.sinks.hold() };
         lookup.lifecycle().clone().spawn_until_shutdown("audit user", completion.run(lookup));
         Some(pending)
     }

@@ -14,6 +14,8 @@ use prometheus_client::metrics::counter::Counter;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tokio_util::task::task_tracker::TaskTrackerToken;
 use tracing::{info, warn};
 use weir_daemon::Retried;
 
@@ -56,6 +58,8 @@ struct Shared {
     /// The time from which the write that is under way counts as blocked.
     write_deadline: Mutex<Option<Instant>>,
     counts: Counts,
+    /// The holders of events that are not queued yet.
+    holders: TaskTracker,
 }
 
 /// The events that a sink has accepted and dropped.
@@ -80,6 +84,11 @@ pub(super) trait Writer: Send {
 }
 
 impl Sinks {
+    /// Keeps the writers from their last flush until the result is dropped.
+    pub(super) fn hold(&self) -> Vec<TaskTrackerToken> {
+        self.0.iter().map(|sink| sink.shared.holders.token()).collect()
+    }
+
     /// Queues an event on all sinks, unless its rule leaves out its user.
     pub(super) fn enqueue(&self, event: &Event, rule: Rule) {
         if rule.leaves_out(&event.user) {
@@ -114,6 +123,7 @@ impl Sink {
             max_write_time,
             write_deadline: Mutex::default(),
             counts: Counts::default(),
+            holders: TaskTracker::new(),
         });
         (Self { lines: sender, shared: shared.clone() }, Source { lines: receiver, shared })
     }
@@ -170,6 +180,8 @@ impl Source {
                 stop.run_until_cancelled(tokio::time::sleep(RETRY_INTERVAL)).await;
             }
         }
+        self.shared.holders.close();
+        self.shared.holders.wait().await;
         loop {
             if lines.is_empty() {
                 lines = std::iter::from_fn(|| self.lines.try_recv().ok()).take(W::MAX_BATCH).collect();
@@ -219,7 +231,34 @@ impl Source {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt;
+
     use super::*;
+
+    impl Writer for &mut Vec<Bytes> {
+        type Error = std::io::Error;
+        const MAX_BATCH: usize = 10;
+
+        async fn write(&mut self, lines: &[Bytes]) -> (usize, Result<(), Self::Error>) {
+            self.extend_from_slice(lines);
+            (lines.len(), Ok(()))
+        }
+    }
+
+    #[tokio::test]
+    async fn the_last_flush_waits_for_events_that_are_held() {
+        let (sink, source) = Sink::new("test");
+        let held = Sinks([sink.clone()].into()).hold();
+        let stop = CancellationToken::new();
+        stop.cancel();
+        let mut written: Vec<Bytes> = Vec::new();
+        let mut writing = Box::pin(source.write_to(&mut written, stop));
+        assert!(writing.as_mut().now_or_never().is_none());
+        sink.enqueue(Bytes::from("late"));
+        drop(held);
+        writing.await;
+        assert_eq!(written, ["late"]);
+    }
 
     #[tokio::test]
     async fn the_sink_is_down_at_half_capacity_and_drops_events_when_full() {
