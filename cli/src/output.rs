@@ -70,15 +70,7 @@ fn write_stdout(text: &str) -> Result<bool, CliError> {
 /// Indented JSON with a final newline. Invisible characters have JSON's escapes, so printing it changes nothing.
 pub(crate) fn json(report: &impl Serialize) -> String {
     let text = serde_json::to_string_pretty(report).expect("a report consists of structs and lists");
-    let mut escaped = String::new();
-    for character in text.chars() {
-        if character != '\n' && escape::is_invisible(character) {
-            escaped.extend(character.encode_utf16(&mut [0; 2]).iter().map(|unit| format!("\\u{unit:04x}")));
-        } else {
-            escaped.push(character);
-        }
-    }
-    escaped + "\n"
+    escape::json(text) + "\n"
 }
 
 /// A path as one word of a suggested command. Invisible characters and invalid UTF-8 need the `$'…'` of bash and zsh.

@@ -28,6 +28,24 @@ pub fn lines(text: &str) -> String {
     text.split('\n').map(line).collect::<Vec<_>>().join("\n")
 }
 
+/// JSON with the same meaning, in which each [invisible](is_invisible) character of a string has JSON's own escape.
+/// serde_json escapes only those below the space.
+pub fn json(text: String) -> String {
+    let needs_escape = |character: char| character > '~' && is_invisible(character);
+    if !text.contains(needs_escape) {
+        return text;
+    }
+    let mut escaped = String::new();
+    for character in text.chars() {
+        if needs_escape(character) {
+            escaped.extend(character.encode_utf16(&mut [0; 2]).iter().map(|unit| format!("\\u{unit:04x}")));
+        } else {
+            escaped.push(character);
+        }
+    }
+    escaped
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

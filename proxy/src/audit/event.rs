@@ -14,6 +14,7 @@ use jiff::Timestamp;
 use serde::{Serialize, Serializer};
 use weir_core::Status;
 use weir_core::request_info::RequestInfo;
+use weir_daemon::escape;
 
 use crate::auth::Identity;
 
@@ -153,7 +154,7 @@ impl Event {
 
     /// Encodes the event as one line of JSON, without a newline.
     pub(crate) fn line(&self) -> Bytes {
-        serde_json::to_vec(self).expect("structs of strings always serialize").into()
+        escape::json(serde_json::to_string(self).expect("structs of strings always serialize")).into()
     }
 }
 
@@ -224,6 +225,16 @@ mod tests {
         let forwarded = [("x-forwarded-for", "1.2.3.4, nonsense,10.0.0.9"), ("x-real-ip", "1.2.3.4")];
         assert_eq!(ips(&forwarded), "1.2.3.4 10.0.0.9");
         assert_eq!(ips(&[("x-real-ip", "5.6.7.8")]), "5.6.7.8 10.0.0.9");
+    }
+
+    #[test]
+    fn a_clients_text_cannot_drive_the_terminal() {
+        let info = RequestInfo::parse("GET", "/api/v1/secrets", &Query::parse("")).unwrap();
+        let (parts, ()) = http::Request::new(()).into_parts();
+        let id = "\x1b\x7f\u{9b}\u{202e}";
+        let line = Event::new(&parts, &info, Arc::default(), None, None, UNIX_EPOCH, id.to_owned()).line();
+        assert!(line.iter().all(|byte| (b' '..=b'~').contains(byte)), "{line:?}");
+        assert_eq!(serde_json::from_slice::<serde_json::Value>(&line).unwrap()["auditID"], id);
     }
 
     #[test]
