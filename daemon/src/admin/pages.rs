@@ -62,7 +62,7 @@ pub(super) async fn handle(
         Page::Live => text(StatusCode::OK, "ok".to_owned()),
         Page::Ready => ready(&state.readiness, request.uri().query().unwrap_or_default()),
         Page::Metrics => metrics(state, Format::negotiate(request.headers())).await,
-        Page::Route(route) => match route.admits(peer, request.headers(), &state.pages).await {
+        Page::Route(route) => match route.admits(peer, request.headers()).await {
             true => document(state, route).await,
             false => text(StatusCode::FORBIDDEN, FORBIDDEN.to_owned()),
         },

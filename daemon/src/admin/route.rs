@@ -11,6 +11,9 @@ use tokio::sync::Semaphore;
 
 use crate::listener::is_loopback;
 
+/// Further checks wait. They share no limit with the pages, so that a slow DNS server delays no scrape.
+const MAX_SIBLING_CHECKS: usize = 4;
+
 /// A read-only document on the admin server.
 #[derive(Clone)]
 pub struct AdminRoute {
@@ -25,7 +28,7 @@ pub struct AdminRoute {
 enum Audience {
     Everybody,
     Loopback,
-    LoopbackAndSiblings(Arc<dyn Fn(IpAddr) -> bool + Send + Sync>),
+    LoopbackAndSiblings { is_sibling: Arc<dyn Fn(IpAddr) -> bool + Send + Sync>, threads: Arc<Semaphore> },
 }
 
 impl AdminRoute {
@@ -51,23 +54,19 @@ impl AdminRoute {
         self,
         is_sibling: impl Fn(IpAddr) -> bool + Send + Sync + 'static,
     ) -> Self {
-        Self { audience: Audience::LoopbackAndSiblings(Arc::new(is_sibling)), ..self }
+        let threads = Arc::new(Semaphore::new(MAX_SIBLING_CHECKS));
+        Self { audience: Audience::LoopbackAndSiblings { is_sibling: Arc::new(is_sibling), threads }, ..self }
     }
 
-    /// Whether a request may read the document. `threads` bounds the blocking threads.
-    pub(super) async fn admits(
-        &self,
-        peer: SocketAddr,
-        headers: &HeaderMap,
-        threads: &Arc<Semaphore>,
-    ) -> bool {
+    /// Whether a request may read the document.
+    pub(super) async fn admits(&self, peer: SocketAddr, headers: &HeaderMap) -> bool {
         match &self.audience {
             Audience::Everybody => true,
             Audience::Loopback => is_loopback(peer) && host(headers).as_ref().is_some_and(is_loopback_host),
-            Audience::LoopbackAndSiblings(_) if is_loopback(peer) => {
+            Audience::LoopbackAndSiblings { .. } if is_loopback(peer) => {
                 host(headers).is_some_and(|host| is_loopback_host(&host) || is_pod_name(&host))
             }
-            Audience::LoopbackAndSiblings(is_sibling) => {
+            Audience::LoopbackAndSiblings { is_sibling, threads } => {
                 let is_sibling = Arc::clone(is_sibling);
                 let permit = Arc::clone(threads).acquire_owned().await;
                 // The permit goes with the work, which continues if the connection is closed.
