@@ -25,8 +25,8 @@ type joinWait struct {
 }
 
 // Ready is a readiness check. It fails once the member has given up or [Member.Run] has returned, and passes through an
-// outage. At first it also fails until the member has joined, but only while other members are alive, and for at most a minute
-// after [Join]. A call in that time may read the Lease.
+// outage. At first it also fails until the member has joined, but only while other members are alive or the Lease cannot be
+// read, and for at most a minute after [Join]. A call in that time may read the Lease.
 func (m *Member) Ready(ctx context.Context) error {
 	m.mu.Lock()
 	broken := m.broken
