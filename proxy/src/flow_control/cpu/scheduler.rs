@@ -3,6 +3,9 @@
 //!
 //! A time slice is one poll of a connection's task, which reads requests and builds, encrypts and writes
 //! responses. Its CPU time is charged to the client, and a client that exceeds its rate is heavy.
+//!
+//! The background threads alone are not enough: beside 500 listing clients in `make bench-defaults`, the queue of time
+//! slices shortens a small list's 99th percentile by about a fifth. The listing clients get a third fewer lists.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
