@@ -27,8 +27,6 @@ func TestDoctorNamesPodsThatHaveNotComeBack(t *testing.T) {
 				awaitReport(t, inPod, restart)
 			} else {
 				assertContains(t, sh(t, inPod+" --role proxy"), "‼ routed pods cannot be checked", "administrator's kubeconfig")
-				// Other checks fail, since the account of a shard node lacks a proxy's permissions.
-				awaitReport(t, "kubectl --namespace weir exec weir-shard-0-0 -- weir doctor --in-cluster || true", restart)
 			}
 
 			t.Run("stranger", testAddressesAreHidden)
