@@ -210,17 +210,29 @@ impl Event for Change {
     fn rv(&self) -> ResourceVersion {
         self.rv
     }
+
+    fn deleted_key(&self) -> Option<&ObjectKey> {
+        (self.kind == ChangeKind::Delete).then(|| self.object.key())
+    }
 }
 
 impl Event for InterestEvent {
     fn rv(&self) -> ResourceVersion {
         self.rv
     }
+
+    fn deleted_key(&self) -> Option<&ObjectKey> {
+        (self.kind == EventKind::Deleted).then(|| self.object.key())
+    }
 }
 
 impl Event for Delivery {
     fn rv(&self) -> ResourceVersion {
         self.rv
+    }
+
+    fn deleted_key(&self) -> Option<&ObjectKey> {
+        self.gone.as_deref().filter(|_| self.present.is_none()).map(Object::key)
     }
 }
 

@@ -11,7 +11,12 @@
 //!
 //! A statement names both ends for that reason. If a sender named only the revision that it has reached, a
 //! duplicate message, a late subscription or a failover would lose or repeat events unnoticed.
+//!
+//! A revision has one event, or several deletions in the order of their keys: etcd expires up to 1,000 Events at
+//! once. No position lies between those. So whatever cuts a sequence of events, for a message, a read or a
+//! response, cuts it between two revisions, as [`whole_revisions`] does.
 
+use crate::object::ObjectKey;
 use crate::resource_version::ResourceVersion;
 
 /// Identifies the upstream watch that a statement came from. It is a random number per connection to a
@@ -23,6 +28,24 @@ pub struct SourceId(pub u64);
 pub trait Event {
     /// The entry's resourceVersion.
     fn rv(&self) -> ResourceVersion;
+
+    /// The key of the object, if the entry is a deletion.
+    fn deleted_key(&self) -> Option<&ObjectKey> {
+        None
+    }
+}
+
+/// The number of leading events that make up `count` of them and the rest of the last one's revision.
+pub fn whole_revisions<'a, E: Event + 'a>(events: impl IntoIterator<Item = &'a E>, count: usize) -> usize {
+    let mut last = None;
+    let is_included =
+        |(index, event): &(usize, &E)| last.replace(event.rv()) == Some(event.rv()) || *index < count;
+    events.into_iter().enumerate().take_while(is_included).count()
+}
+
+fn is_ordered<E: Event>(earlier: &E, later: &E) -> bool {
+    let keys = || earlier.deleted_key().zip(later.deleted_key());
+    earlier.rv() < later.rv() || (earlier.rv() == later.rv() && keys().is_some_and(|(a, b)| a < b))
 }
 
 /// All events for a set of slots in `(after, to]`, in increasing order.
@@ -34,7 +57,7 @@ pub struct Statement<E> {
     events: Vec<E>,
 }
 
-/// An invalid statement: its interval is reversed, or its events are not strictly increasing within it.
+/// An invalid statement: its interval is reversed, or its events are not in order within it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("statement ({after}, {to}] has an event at {at} out of order or out of its interval")]
 pub struct MalformedStatement {
@@ -66,13 +89,13 @@ impl<E: Event> Statement<E> {
         to: ResourceVersion,
         events: Vec<E>,
     ) -> Result<Self, MalformedStatement> {
-        let mut last = after;
+        let mut last = None;
         for event in &events {
             let at = event.rv();
-            if at <= last || at > to {
+            if at <= after || at > to || last.is_some_and(|last| !is_ordered(last, event)) {
                 return Err(MalformedStatement { after, to, at });
             }
-            last = at;
+            last = Some(event);
         }
         if after > to {
             return Err(MalformedStatement { after, to, at: to });

@@ -43,5 +43,5 @@ pub const MAX_MESSAGE_BYTES: usize = 8 << 20;
 pub const MAX_OBJECT_BYTES: usize = 32 << 20;
 
 /// `max_decoding_message_size` of every client. A response holds at most [`BATCH_BYTES`] and one more
-/// event, which has two objects and up to 1.2 MB of tags.
+/// revision: an event with two objects and up to 1.2 MB of tags, or deletions that together are no larger than one object.
 pub const MAX_RESPONSE_BYTES: usize = 2 * MAX_OBJECT_BYTES + MAX_MESSAGE_BYTES;

@@ -20,6 +20,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use weir_core::ResourceVersion;
 use weir_core::message::InterestEvent;
+use weir_core::statement::whole_revisions;
 
 use crate::merge::End;
 
@@ -142,7 +143,7 @@ impl Hub {
     }
 
     fn trim_while(&mut self, is_over_limit: impl Fn(&Self) -> bool) {
-        while is_over_limit(self) {
+        while is_over_limit(self) || self.events.front().is_some_and(|event| event.rv == self.floor) {
             let Some(event) = self.events.pop_front() else { break };
             self.bytes -= event.object.bytes().len();
             self.floor = event.rv;
@@ -158,7 +159,7 @@ impl Hub {
 
     /// The cached encoding of exactly the events that [`Hub::read`] would return, if any.
     pub(crate) fn run(&self, cursor: ResourceVersion, max: usize, coding: Coding) -> Option<&Run> {
-        let mut events = self.after(cursor).take(max).map(|event| event.rv);
+        let mut events = self.next_events(cursor, max).map(|event| event.rv);
         let first = events.next().filter(|_| cursor >= self.floor)?;
         let events = first..=events.next_back().unwrap_or(first);
         self.runs.iter().find(|run| run.events == events && run.coding == coding)
@@ -169,20 +170,23 @@ impl Hub {
         self.end = Some(end);
     }
 
-    /// At most `max` events after the cursor.
+    /// The events after the cursor, up to the revision of the `max`th.
     pub fn read(&self, cursor: ResourceVersion, max: usize) -> Read {
         if cursor < self.floor {
             return self.end.map_or(Read::Behind(self.floor), Read::Ended);
         }
-        let events = self.after(cursor);
+        let events = self.next_events(cursor, max);
         if events.len() == 0 {
             return self.end.map_or(Read::Nothing, Read::Ended);
         }
-        Read::Events(events.take(max).cloned().collect())
+        Read::Events(events.cloned().collect())
     }
 
-    fn after(&self, cursor: ResourceVersion) -> vec_deque::Iter<'_, InterestEvent> {
-        self.events.range(self.events.partition_point(|event| event.rv <= cursor)..)
+    fn next_events(&self, cursor: ResourceVersion, max: usize) -> vec_deque::Iter<'_, InterestEvent> {
+        let first = self.events.partition_point(|event| event.rv <= cursor);
+        // Every watch comes here at each wake-up, so only the last event is compared with those that follow.
+        let last = self.events.len().min(first.saturating_add(max)).saturating_sub(1).max(first);
+        self.events.range(first..last + whole_revisions(self.events.range(last..), 1))
     }
 }
 

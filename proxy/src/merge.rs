@@ -1,7 +1,7 @@
 //! Merges the shards of a mirror into one revision-ordered event stream per interest.
 //!
 //! An interest has one range per shard that it covers. An event is released once every range has reached its
-//! revision, so watches see strictly increasing revisions and can resume anywhere. A range follows one
+//! revision, so watches see revisions in order and can resume after any of them. A range follows one
 //! replica of its shard, and fails over from its own position if that node is lost, lacks the log or hangs. A shard
 //! without events holds nothing back: every statement of the feed advances the frontier of all shards.
 //!
@@ -11,6 +11,7 @@
 //! is not visited until that node gets there.
 
 mod assignment;
+pub(crate) mod buffer;
 mod interest;
 mod invariants;
 mod nodes;
@@ -29,7 +30,8 @@ use weir_core::message::{
 use weir_core::statement::Statement;
 use weir_core::{History, ResourceVersion, SlotSet};
 
-use interest::{Blocker, Buffered, Merge};
+use buffer::EventBuffer;
+use interest::{Blocker, Merge, Origin};
 use nodes::Nodes;
 use range::Range;
 
@@ -103,8 +105,10 @@ impl Merges {
         let ranges = self.nodes.shards().map(|(shard, slots)| (shard, slots.intersection(&wanted)));
         let ranges = ranges.filter(|(_, slots)| !slots.is_empty());
         let ranges = ranges.map(|(shard, slots)| (shard, Range::new(slots, after))).collect();
-        self.merges
-            .insert(id, Merge { interest, ranges, buffer: BTreeMap::new(), released: after, blocker: None });
+        self.merges.insert(
+            id,
+            Merge { interest, ranges, buffer: EventBuffer::default(), released: after, blocker: None },
+        );
         self.unassigned.insert(id);
         (id, self.assign(id, Vec::new()))
     }
@@ -280,8 +284,7 @@ impl Merges {
     ) {
         let Some(merge) = self.merges.get_mut(&id) else { return };
         let before = merge.buffer.len();
-        let events = events.into_iter().map(|event| (event.rv, Buffered { shard, sent_by, event }));
-        merge.buffer.extend(events);
+        events.into_iter().for_each(|event| merge.buffer.insert(event, Origin { shard, sent_by }));
         if let Some(range) = merge.ranges.get_mut(&shard) {
             range.on_buffered(merge.buffer.len() - before);
         }
@@ -295,7 +298,7 @@ impl Merges {
             self.visits += 1;
         }
         let frontier = merge.frontier(&self.nodes);
-        if merge.buffer.first_key_value().is_some_and(|(first, _)| *first <= frontier) {
+        if merge.buffer.first_revision().is_some_and(|first| first <= frontier) {
             outputs.push(Output::Release(id, merge.release(frontier)));
         }
         if let Some(blocker) = merge.blocker {
@@ -303,8 +306,8 @@ impl Merges {
         }
         merge.blocker = merge.find_blocker(&self.nodes);
         self.blocked.extend(merge.blocker.map(|blocker| (blocker, id)));
-        if let Some((last, _)) = merge.buffer.last_key_value() {
-            merge.ranges.values().filter_map(Range::node).for_each(|node| self.nodes.wait_for(node, *last));
+        if let Some(last) = merge.buffer.last_revision() {
+            merge.ranges.values().filter_map(Range::node).for_each(|node| self.nodes.wait_for(node, last));
         }
         self.send_requests(id, outputs)
     }

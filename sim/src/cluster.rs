@@ -15,7 +15,7 @@ use crate::clock::Clock;
 use crate::fault::{FaultPlan, InstanceId, LogDisruption, Rules};
 use crate::instance::{Instance, StreamEnd};
 use crate::json::{Node, object};
-use crate::log::{Log, LogEvent};
+use crate::log::{EventType, Log, LogEvent};
 use crate::object::{Object, StoreKey};
 use crate::read::{InstanceReader, ListQuery, ListVersion, Page, Step, WaitState};
 use crate::seed::Seed;
@@ -180,6 +180,20 @@ impl Cluster {
             self.publish(event);
         }
         Ok(written)
+    }
+
+    /// Deletes the `count` objects of a resource that were written first, in one revision and in the order of their keys,
+    /// as etcd does when their lease expires.
+    pub fn expire(&mut self, resource: ResourceId, count: usize) {
+        let mut expired: Vec<_> = self.log.objects_at(resource, "", "", self.log.head()).cloned().collect();
+        expired.sort_by_key(|object| object.rv());
+        expired.truncate(count);
+        expired.sort_by(|a, b| a.key().cmp(b.key()));
+        let (info, rv) = (self.catalog.info(resource), self.log.head().next());
+        let delete =
+            |object: &Arc<Object>| self.log.append(resource, EventType::Deleted, object.at(info, rv));
+        let events: Vec<_> = expired.iter().map(delete).collect();
+        events.iter().for_each(|event| self.publish(event));
     }
 
     /// Sends a progress notification to all instances, as etcd does.

@@ -158,10 +158,11 @@ impl Log {
         self.dropped
     }
 
-    /// Appends a change at the next revision, which `object` must already carry, and returns its event.
+    /// Appends a change at the revision of `object`, and returns its event. That is the next revision, or for a further
+    /// deletion the newest.
     pub(crate) fn append(&mut self, resource: ResourceId, event: EventType, object: Object) -> Arc<LogEvent> {
-        let rv = self.head.next();
-        debug_assert_eq!(object.rv(), rv, "an object is written under its own revision");
+        let rv = object.rv();
+        debug_assert!(rv == self.head.next() || (rv == self.head && event == EventType::Deleted));
         let history = self.history;
         let object = Arc::new(object);
         let table = self.table_mut(resource);

@@ -101,6 +101,8 @@ pub struct Watch {
     query: WatchQuery,
     epoch: u64,
     position: ResourceVersion,
+    /// The events that it has read of the revision after `position`.
+    read_of_next: usize,
     baseline: ResourceVersion,
     initial: VecDeque<Arc<Object>>,
     end_mark: Option<ResourceVersion>,
@@ -161,11 +163,16 @@ impl InstanceReader<'_> {
         }
         let mut items = self.initial_items(watch, max);
         let to = self.visible_head();
-        for event in self.log.events(resource, watch.position, to) {
+        let mut events = self.log.events(resource, watch.position, to).skip(watch.read_of_next).peekable();
+        while let Some(event) = events.next() {
             if items.len() >= max {
                 return (items, WatchState::More);
             }
-            watch.position = event.rv;
+            if events.peek().is_some_and(|next| next.rv == event.rv) {
+                watch.read_of_next += 1;
+            } else {
+                (watch.position, watch.read_of_next) = (event.rv, 0);
+            }
             if !self.instance.has_lost(event.rv) {
                 items.extend(self.filter_event(watch, event));
             }
@@ -242,6 +249,7 @@ impl InstanceReader<'_> {
             query: query.clone(),
             epoch: self.instance.epoch_of(query.resource),
             position,
+            read_of_next: 0,
             baseline,
             initial: VecDeque::new(),
             end_mark: None,

@@ -56,6 +56,9 @@ pub enum CheckError {
         /// The event that arrived instead.
         next: ResourceVersion,
     },
+    /// Only some of a revision's deletions arrived.
+    #[error("revision {0} is incomplete")]
+    Incomplete(ResourceVersion),
     /// An event arrived twice.
     #[error("event {0} was repeated")]
     Repeated(ResourceVersion),

@@ -50,7 +50,7 @@ pub struct Upstream {
     history: History,
     changes: Vec<Change>,
     pods: BTreeMap<ObjectKey, Pod>,
-    written: BTreeMap<ResourceVersion, Pod>,
+    written: BTreeMap<(ResourceVersion, ObjectKey), Pod>,
     revision: ResourceVersion,
 }
 
@@ -120,13 +120,23 @@ impl Upstream {
 
     /// Creates or replaces a pod.
     pub fn put(&mut self, pod: Pod) -> ResourceVersion {
-        self.write(ChangeKind::Put, pod)
+        self.skip();
+        self.record(ChangeKind::Put, pod)
     }
 
     /// Deletes a pod if it exists.
     pub fn delete(&mut self, key: &ObjectKey) -> Option<ResourceVersion> {
         let pod = self.pods.get(key)?.clone();
-        Some(self.write(ChangeKind::Delete, pod))
+        self.skip();
+        Some(self.record(ChangeKind::Delete, pod))
+    }
+
+    /// Deletes the chosen pods in one revision, as etcd does with Events that expire.
+    pub fn expire(&mut self, mut is_chosen: impl FnMut() -> bool) {
+        self.skip();
+        for pod in self.pods.clone().into_values().filter(|_| is_chosen()) {
+            self.record(ChangeKind::Delete, pod);
+        }
     }
 
     /// The pods that exist now.
@@ -150,27 +160,30 @@ impl Upstream {
     #[must_use]
     pub fn restored(&self, at: ResourceVersion) -> Self {
         let history = self.history.cut_at(at);
-        let pod_of = |version: &Version| (version.key.clone(), self.written[&version.rv].clone());
+        let pod_of = |version: &Version| {
+            (version.key.clone(), self.written[&(version.rv, version.key.clone())].clone())
+        };
         let pods = history.snapshot(at).iter().map(pod_of).collect();
         let changes = self.changes(ResourceVersion::ZERO, at).to_vec();
-        let written = self.written.range(..=at).map(|(rv, pod)| (*rv, pod.clone())).collect();
+        let mut written = self.written.clone();
+        written.retain(|(rv, _), _| *rv <= at);
         Self { schema: self.schema.clone(), history, changes, pods, written, revision: at.min(self.revision) }
     }
 
     /// Whether a version from this log matches the interest.
     pub fn means(&self, wanted: &ModelInterest, version: &Version) -> bool {
-        self.written.get(&version.rv).is_some_and(|pod| (wanted.means)(pod))
+        self.written.get(&(version.rv, version.key.clone())).is_some_and(|pod| (wanted.means)(pod))
     }
 
-    fn write(&mut self, kind: ChangeKind, pod: Pod) -> ResourceVersion {
-        let rv = self.revision.next();
-        self.revision = rv;
+    /// Adds a change to the latest revision.
+    fn record(&mut self, kind: ChangeKind, pod: Pod) -> ResourceVersion {
+        let rv = self.revision;
         let body = pod.json(rv);
         let object = Arc::new(self.parse(body.as_bytes()));
         let version = Version { key: pod.key(), uid: pod.uid.as_str().into(), rv, body: body.into() };
         self.history.push(kind, version);
         self.changes.push(Change { rv, kind, object });
-        self.written.insert(rv, pod.clone());
+        self.written.insert((rv, pod.key()), pod.clone());
         match kind {
             ChangeKind::Put => self.pods.insert(pod.key(), pod),
             ChangeKind::Delete => self.pods.remove(&pod.key()),

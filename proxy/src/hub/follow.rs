@@ -5,7 +5,6 @@
 //! One that falls below the floor of the shards' logs gets 410. A watch that resumes replays in the same way, and so do
 //! open watches after a failover to another replica.
 
-use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -22,6 +21,7 @@ use weir_daemon::backoff::Backoff;
 use super::fanout::lease::Lease;
 use super::{Coding, End, Read, Run};
 use crate::merge::ShardIndex;
+use crate::merge::buffer::EventBuffer;
 use crate::replay_limit::{ReplayLimits, ReplayPermit};
 
 #[cfg(test)]
@@ -33,7 +33,7 @@ const MIN_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_millis(320);
 /// How long to wait for all shards to become available after a hub has ended.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(10);
-/// The maximum number of events per read from the hub.
+/// The events per read from the hub, which also has the rest of the last one's revision.
 const MAX_EVENTS: usize = 256;
 
 /// A watch's cursor over the events of an interest.
@@ -74,7 +74,7 @@ pub(crate) enum FromHub {
 #[derive(Debug)]
 struct Replay {
     ranges: Vec<ReplayRange>,
-    buffer: BTreeMap<ResourceVersion, InterestEvent>,
+    buffer: EventBuffer<()>,
     permit: ReplayPermit,
 }
 
@@ -259,7 +259,7 @@ impl HubFollower {
         });
         let ranges: Vec<_> = ranges.filter(|range| !range.slots.is_empty()).collect();
         let permit = self.limits.permit(ranges.len()).await;
-        Box::new(Replay { ranges, buffer: BTreeMap::new(), permit })
+        Box::new(Replay { ranges, buffer: EventBuffer::default(), permit })
     }
 
     /// Replays one step towards `floor`, and returns the events up to the revision that all ranges have
@@ -288,12 +288,11 @@ impl HubFollower {
         });
         for (progress, statement) in try_join_all(requests).await? {
             if let Ok(events) = progress.take(statement) {
-                replay.buffer.extend(events.map(|event| (event.rv, event)));
+                events.for_each(|event| replay.buffer.insert(event, ()));
             }
         }
         let reached = replay.ranges.iter().map(|range| range.progress.position()).min().unwrap_or(floor);
-        let later = replay.buffer.split_off(&reached.next());
-        let events = std::mem::replace(&mut replay.buffer, later).into_values().collect();
+        let events = replay.buffer.take_up_to(reached).map(|(event, ())| event).collect();
         self.cursor = self.cursor.max(reached);
         Ok(events)
     }

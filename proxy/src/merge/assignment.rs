@@ -117,11 +117,11 @@ impl Merges {
     pub(crate) fn awaited(&self) -> BTreeMap<NodeIndex, ResourceVersion> {
         let mut awaited = BTreeMap::new();
         for merge in self.merges.values() {
-            let Some((last, _)) = merge.buffer.last_key_value() else { continue };
+            let Some(last) = merge.buffer.last_revision() else { continue };
             for node in merge.ranges.values().filter_map(Range::node) {
-                if self.nodes.frontier_of(Some(node)) < *last {
-                    let at = awaited.entry(node).or_insert(*last);
-                    *at = (*last).max(*at);
+                if self.nodes.frontier_of(Some(node)) < last {
+                    let at = awaited.entry(node).or_insert(last);
+                    *at = last.max(*at);
                 }
             }
         }

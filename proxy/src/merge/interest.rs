@@ -8,6 +8,7 @@ use weir_core::ResourceVersion;
 use weir_core::interest::Interest;
 use weir_core::message::{InterestEvent, OpenId};
 
+use super::buffer::EventBuffer;
 use super::nodes::Nodes;
 use super::range::Range;
 use super::{NodeIndex, ShardIndex};
@@ -18,7 +19,7 @@ pub(super) struct Merge {
     pub(super) interest: Arc<Interest>,
     pub(super) ranges: BTreeMap<ShardIndex, Range>,
     /// Events that wait for the other ranges.
-    pub(super) buffer: BTreeMap<ResourceVersion, Buffered>,
+    pub(super) buffer: EventBuffer<Origin>,
     pub(super) released: ResourceVersion,
     /// The key under which the interest is filed as blocked.
     pub(super) blocker: Option<Blocker>,
@@ -31,13 +32,12 @@ pub(super) struct Blocker {
     pub(super) revision: ResourceVersion,
 }
 
-/// An event that waits for the other ranges.
+/// Where a buffered event came from.
 #[derive(Debug)]
-pub(super) struct Buffered {
+pub(super) struct Origin {
     pub(super) shard: ShardIndex,
     /// The registration whose credit the event used. `None` if it came from the log.
     pub(super) sent_by: Option<OpenId>,
-    pub(super) event: InterestEvent,
 }
 
 impl Merge {
@@ -50,7 +50,7 @@ impl Merge {
     /// A node whose frontier holds back the first buffered event. A range that is not live needs none: only a
     /// message about that range can advance it.
     pub(super) fn find_blocker(&self, nodes: &Nodes) -> Option<Blocker> {
-        let revision = *self.buffer.keys().next()?;
+        let revision = self.buffer.first_revision()?;
         let mut live = self.ranges.values().filter(|range| range.is_live());
         let behind = live.find(|range| range.position(nodes.frontier_of(range.node())) < revision)?;
         Some(Blocker { node: behind.node()?, revision })
@@ -58,14 +58,13 @@ impl Merge {
 
     /// Takes the events up to `frontier` out of the buffer.
     pub(super) fn release(&mut self, frontier: ResourceVersion) -> Vec<InterestEvent> {
-        let rest = self.buffer.split_off(&frontier.next());
-        let ready = std::mem::replace(&mut self.buffer, rest);
-        for buffered in ready.values() {
-            if let Some(range) = self.ranges.get_mut(&buffered.shard) {
-                range.on_released(buffered.sent_by);
+        let mut events = Vec::new();
+        for (event, Origin { shard, sent_by }) in self.buffer.take_up_to(frontier) {
+            if let Some(range) = self.ranges.get_mut(&shard) {
+                range.on_released(sent_by);
             }
+            events.push(event);
         }
-        let events: Vec<InterestEvent> = ready.into_values().map(|buffered| buffered.event).collect();
         if let (Some(first), Some(last)) = (events.first(), events.last()) {
             debug_assert!(self.released < first.rv, "released twice or out of order");
             self.released = last.rv;

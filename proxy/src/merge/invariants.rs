@@ -15,10 +15,13 @@ impl Merges {
     pub fn check(&self, chunk: usize) {
         for (id, merge) in &self.merges {
             let frontier = merge.frontier(&self.nodes);
-            assert!(merge.buffer.keys().all(|rv| *rv > frontier), "no releasable event is buffered");
+            assert!(
+                merge.buffer.first_revision().is_none_or(|first| first > frontier),
+                "no releasable event is buffered"
+            );
             assert_eq!(merge.blocker, merge.find_blocker(&self.nodes), "the blocker is current");
             for (shard, range) in &merge.ranges {
-                let buffered = merge.buffer.values().filter(|event| event.shard == *shard).count();
+                let buffered = merge.buffer.values().filter(|origin| origin.shard == *shard).count();
                 assert_eq!(range.buffered(), buffered, "events of a range");
                 let total = buffered + range.pending_events();
                 assert!(total <= 2 * self.credit.0 as usize + chunk, "a range holds {total} events");

@@ -33,6 +33,8 @@ pub(super) struct Range {
     buffered: usize,
     /// Credit of the current registration that has been freed but not yet returned.
     freed_credit: u32,
+    /// The revision of the current registration's last new event. Its further events are new too.
+    receiving: Option<ResourceVersion>,
 }
 
 /// The state of a range's registration.
@@ -62,6 +64,7 @@ impl Range {
             fetching_from: None,
             buffered: 0,
             freed_credit: 0,
+            receiving: None,
         }
     }
 
@@ -127,6 +130,7 @@ impl Range {
     pub(super) fn on_registering(&mut self, open: OpenId) {
         self.phase = Phase::Registering(open);
         self.freed_credit = 0;
+        self.receiving = None;
     }
 
     /// Handles the confirmation that the registration starts at `at`.
@@ -176,11 +180,13 @@ impl Range {
     /// being fetched.
     pub(super) fn on_event(&mut self, from: OpenId, event: InterestEvent) -> Option<InterestEvent> {
         match &mut self.phase {
+            Phase::Live(open) if *open == from && self.receiving == Some(event.rv) => Some(event),
             Phase::Live(open) if *open == from => {
                 let after = self.progress.position();
                 let to = event.rv;
                 let new = self.apply(after, to, vec![event]).pop();
                 self.freed_credit += u32::from(new.is_none());
+                self.receiving = new.as_ref().map(|event| event.rv);
                 new
             }
             Phase::Backfilling { open, pending, .. } if *open == from => {

@@ -236,7 +236,7 @@ impl NameSets {
         };
         for delivery in statement.events() {
             let (tags, exhausted) = self.tags(delivery);
-            exhausted.into_iter().for_each(|id| splitter.leave(id));
+            exhausted.into_iter().for_each(|id| splitter.leave(id, delivery.rv));
             if !tags.is_empty() {
                 splitter.events.push(Delivery { tags, ..delivery.clone() });
             }
@@ -294,12 +294,15 @@ impl Default for NameSets {
 }
 
 impl Splitter {
-    /// Flushes the events so far, then ends registration `id`.
-    fn leave(&mut self, id: OpenId) {
+    /// Flushes the events before `revision`, then ends registration `id`.
+    fn leave(&mut self, id: OpenId, revision: ResourceVersion) {
+        let of_revision =
+            self.events.split_off(self.events.partition_point(|delivery| delivery.rv < revision));
         let at = self.events.last().map_or(self.after, |delivery| delivery.rv);
         if at > self.after {
             self.flush(at);
         }
+        self.events = of_revision;
         self.to_merges.push(FromNode::Left { id, at });
     }
 

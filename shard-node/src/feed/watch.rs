@@ -12,7 +12,7 @@ use weir_core::mirror::{BookmarkTemplate, MirrorSpec};
 use weir_core::object::ObjectError;
 use weir_core::object::watch_frame::WatchFrameError;
 use weir_core::object::watch_line::{WatchKind, WatchLineError};
-use weir_core::statement::{MalformedStatement, SourceId, Statement};
+use weir_core::statement::{Event, MalformedStatement, SourceId, Statement};
 use weir_core::{Object, RequestTarget, ResourceVersion, table};
 use weir_proto::limits::MAX_OBJECT_BYTES;
 use weir_upstream::{Connection, Purpose, WatchBody};
@@ -136,9 +136,10 @@ impl FeedWatch {
                 }
                 WatchKind::Error => return Err(events.status_error(object)),
             };
-            // The whole statement would hide an event that comes after a later bookmark.
-            if let Some(bookmark) = bookmark {
-                statement_of(self.source, bookmark, vec![change.clone()], None)?;
+            // The whole statement would hide an event that comes after a later bookmark, or a second one of a revision.
+            let passed = bookmark.max(changes.last().map(Event::rv));
+            if let Some(passed) = passed.filter(|passed| change.rv <= *passed) {
+                statement_of(self.source, passed, vec![change.clone()], None)?;
             }
             changes.push(change);
         }

@@ -2,7 +2,7 @@
 
 use weir_core::Object;
 use weir_core::message::Change;
-use weir_core::statement::{Event, Statement};
+use weir_core::statement::{Event, Statement, whole_revisions};
 use weir_proto::limits::BATCH_BYTES;
 
 /// The approximate encoded size of an object with its key.
@@ -26,12 +26,13 @@ pub(super) fn batch_len_of<'a>(limit: usize, objects: impl Iterator<Item = &'a O
     objects.take_while(fits).count()
 }
 
-/// Splits a statement into one or more contiguous statements that each fill at most one message.
+/// Splits a statement into one or more contiguous statements that each fill one message, and end with a revision.
 pub(super) fn split_statement(statement: &Statement<Change>) -> impl Iterator<Item = Statement<Change>> {
     let mut remaining = Some((statement.after(), statement.events()));
     std::iter::from_fn(move || {
         let (after, events) = remaining.take()?;
-        let (batch, rest) = events.split_at(batch_len(events.iter().map(|change| &*change.object)));
+        let fitting = batch_len(events.iter().map(|change| &*change.object));
+        let (batch, rest) = events.split_at(whole_revisions(events, fitting));
         let to = batch.last().filter(|_| !rest.is_empty()).map_or(statement.to(), Event::rv);
         remaining = (!rest.is_empty()).then_some((to, rest));
         let part = Statement::new(statement.source(), after, to, batch.to_vec());

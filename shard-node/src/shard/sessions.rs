@@ -1,13 +1,14 @@
 //! Per-session state of one mirror: the last position sent, and each registration's credit.
 //!
 //! An event is sent only if the registration has credit. Otherwise the registration ends at that point in the
-//! stream, so the store never waits for a session.
+//! stream, so the store never waits for a session. A registration cannot end within a revision, so it gets the rest of
+//! one on debt.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use weir_core::message::{Change, Credit, Delivery, EventKind, FromNode, Open, OpenId};
-use weir_core::statement::{SourceId, Statement};
+use weir_core::statement::{Event, SourceId, Statement};
 use weir_core::{History, Object, ResourceVersion};
 
 use super::{InterestMatch, Outgoing, RegistrationSummary, SessionId};
@@ -25,7 +26,10 @@ struct SessionState {
 /// The remaining credit of a registration, and its number of names.
 #[derive(Debug)]
 struct RegistrationCredit {
-    credit: Credit,
+    /// Negative while it is in debt.
+    credit: i64,
+    /// The revision of its last event.
+    delivered: ResourceVersion,
     names: usize,
 }
 
@@ -81,7 +85,9 @@ impl Sessions {
         if session.registrations.contains_key(&open.id) {
             return false;
         }
-        session.registrations.insert(open.id, RegistrationCredit { credit: open.credit, names: 0 });
+        let registration =
+            RegistrationCredit { credit: open.credit.0.into(), delivered: ResourceVersion::ZERO, names: 0 };
+        session.registrations.insert(open.id, registration);
         session.count += 1;
         true
     }
@@ -103,7 +109,7 @@ impl Sessions {
         if let Some(registration) =
             self.0.get_mut(&session).and_then(|session| session.registrations.get_mut(&id))
         {
-            registration.credit.0 = registration.credit.0.saturating_add(more.0);
+            registration.credit = registration.credit.saturating_add(more.0.into());
         }
     }
 
@@ -116,10 +122,11 @@ impl Sessions {
         batch: &mut DeliveryBatch,
     ) -> bool {
         let Some(session) = self.0.get_mut(&matched.session) else { return true };
-        let Some(RegistrationCredit { credit, .. }) = session.registrations.get_mut(&matched.id) else {
+        let Some(RegistrationCredit { credit, delivered, .. }) = session.registrations.get_mut(&matched.id)
+        else {
             return true;
         };
-        if credit.0 == 0 {
+        if *credit <= 0 && *delivered < change.rv {
             session.end(matched.id);
             let earlier = batch.deliveries.get(&matched.session).into_iter().flatten().rev();
             let last =
@@ -127,9 +134,13 @@ impl Sessions {
             batch.exhausted.push(Exhausted { session: matched.session, id: matched.id, at: last });
             return true;
         }
-        credit.0 -= 1;
+        *credit -= 1;
+        *delivered = change.rv;
         let deliveries = batch.deliveries.entry(matched.session).or_default();
-        if deliveries.last().is_none_or(|delivery| delivery.rv != change.rv) {
+        let is_of_change = |delivery: &Delivery| {
+            delivery.rv == change.rv && delivery.deleted_key().is_none_or(|key| key == change.object.key())
+        };
+        if !deliveries.last().is_some_and(is_of_change) {
             deliveries.push(Delivery { rv: change.rv, present: None, gone: None, tags: Vec::new() });
         }
         if let Some(delivery) = deliveries.last_mut() {

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use weir_core::ResourceVersion;
 use weir_core::message::list_item_bytes;
 
 use super::{Store, StoreContent};
@@ -46,7 +45,5 @@ impl StoreContent {
             replaced + tombstones <= 2 * self.log.len(),
             "replaced versions are dropped with their log entries"
         );
-        let lowest = self.log.lowest().unwrap_or(ResourceVersion::MAX);
-        assert!(lowest > self.floor, "the log starts after the floor");
     }
 }

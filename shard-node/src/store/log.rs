@@ -89,17 +89,13 @@ impl ChangeLog {
         Some(entry)
     }
 
-    /// The position of the oldest entry.
-    pub(super) fn lowest(&self) -> Option<ResourceVersion> {
-        self.entries.front().map(|entry| entry.change.rv)
-    }
-
-    /// Panics unless the revisions increase strictly within (floor, frontier] and the byte count is correct.
+    /// Panics unless the revisions are in order from floor to frontier and the byte count is correct. The rest of the
+    /// floor's own revision may await its eviction, and no read reaches it.
     pub(super) fn check_invariants(&self, floor: ResourceVersion, frontier: ResourceVersion) {
         let mut last = floor;
         for entry in &self.entries {
             assert!(
-                last < entry.change.rv && entry.change.rv <= frontier,
+                last <= entry.change.rv && entry.change.rv <= frontier,
                 "revisions increase from floor to frontier"
             );
             last = entry.change.rv;
@@ -149,7 +145,8 @@ impl Store {
             .is_some_and(|content| content.log.candidates(request).nth(MAX_SHORT_SCAN).is_some())
     }
 
-    /// Like [`Self::log`], but ends once the events' objects and keys have `max_bytes`, which must not be 0.
+    /// Like [`Self::log`], but ends with the revision at which the events' objects and keys reach `max_bytes`, which
+    /// must not be 0.
     pub(crate) fn log_chunk(
         &self,
         request: &LogRequest,
@@ -162,7 +159,7 @@ impl Store {
         let mut reached = request.after;
         let mut bytes = 0;
         for (scanned, entry) in content.log.candidates(request).enumerate() {
-            if scanned == MAX_SCANNED || bytes >= max_bytes {
+            if (scanned >= MAX_SCANNED || bytes >= max_bytes) && entry.change.rv > reached {
                 to = reached;
                 break;
             }
@@ -174,8 +171,7 @@ impl Store {
                 events.push(event);
             }
         }
-        Ok(Statement::new(content.source, request.after, to, events)
-            .expect("revisions in the log increase strictly"))
+        Ok(Statement::new(content.source, request.after, to, events).expect("the log is in order"))
     }
 }
 

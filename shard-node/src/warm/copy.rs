@@ -242,8 +242,8 @@ impl ReplicaCopy {
         if let Some(last) = joined.log.last() {
             let changes = joined.log.iter().chain(&longer.log).flat_map(Statement::events);
             let mut changes: Vec<_> = changes.filter(|change| change.rv <= last.to()).cloned().collect();
-            changes.sort_by_key(|change| change.rv);
-            // Two changes at one revision come from different histories.
+            changes.sort_by(|a, b| (a.rv, a.object.key()).cmp(&(b.rv, b.object.key())));
+            // Two writes at one revision come from different histories.
             let whole = Statement::new(last.source(), joined.at, last.to(), changes);
             joined.log = vec![whole.map_err(|_| CopyError::Changed)?];
         }

@@ -38,9 +38,15 @@ impl History {
         Self { start: at, present: initial.clone(), initial, changes: Vec::new() }
     }
 
-    /// Appends a change. Panics unless its revision is the highest so far.
+    /// Appends a change. Panics if its revision is below the last, which only a deletion may share.
     pub fn push(&mut self, kind: ChangeKind, version: Version) {
-        assert!(version.rv > self.last(), "revisions must increase: {} after {}", version.rv, self.last());
+        let is_shared = kind == ChangeKind::Delete && version.rv == self.last();
+        assert!(
+            version.rv > self.last() || is_shared,
+            "revisions must increase: {} after {}",
+            version.rv,
+            self.last()
+        );
         let previous = match kind {
             ChangeKind::Put => self.present.insert(version.key.clone(), version.clone()),
             ChangeKind::Delete => self.present.remove(&version.key),

@@ -179,3 +179,19 @@ fn a_stale_list_is_found() {
     let error = check_list(&history(), &|_| false, &list).unwrap_err();
     assert_eq!(error, CheckError::OldList { at: rv(4), not_older_than: rv(5) });
 }
+
+#[test]
+fn the_deletions_of_one_revision_must_all_arrive_in_order() {
+    let mut history = history();
+    history.push(ChangeKind::Delete, version("a", 9, "blue"));
+    history.push(ChangeKind::Delete, version("c", 9, "red"));
+    let both: Vec<_> = history.events(&|_| true, rv(8), rv(9)).map(Item::Event).collect();
+    let check = |order: &[usize]| {
+        let items = order.iter().map(|index| both[*index].clone()).collect();
+        check_watch(&history, &|_| true, &Watch { items, ..Watch::starting_at(rv(8)) })
+    };
+    assert_eq!(check(&[0, 1]), Ok(()));
+    assert_eq!(check(&[0]), Err(CheckError::Incomplete(rv(9))));
+    assert_eq!(check(&[0, 1, 1]), Err(CheckError::Repeated(rv(9))));
+    assert!(matches!(check(&[1, 0]), Err(CheckError::Differs { .. })));
+}

@@ -1,7 +1,7 @@
 //! Checks that a watch is ordered, complete and free of duplicates, and that its events and bookmarks are
 //! correct.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
 use weir_core::ResourceVersion;
 
@@ -35,6 +35,8 @@ struct WatchChecker<'a> {
     position: ResourceVersion,
     received: BTreeSet<ResourceVersion>,
     later: BTreeSet<ResourceVersion>,
+    /// The events at `position` that are still to come.
+    rest_of_revision: VecDeque<ObservedEvent>,
 }
 
 /// Checks a watch against the history.
@@ -53,11 +55,17 @@ pub fn check_watch(history: &History, selection: Selection<'_>, watch: &Watch) -
         position: watch.after,
         received: BTreeSet::new(),
         later: later.collect(),
+        rest_of_revision: VecDeque::new(),
     };
-    for item in &watch.items {
+    for (index, item) in watch.items.iter().enumerate() {
         match item {
             Item::Event(seen) => checker.event(seen)?,
             Item::Bookmark(promised) => checker.bookmark(*promised)?,
+        }
+        if let Some(missing) = checker.rest_of_revision.front().map(|expected| expected.version.rv)
+            && !matches!(watch.items.get(index + 1), Some(Item::Event(next)) if next.version.rv == missing)
+        {
+            return Err(CheckError::Incomplete(missing));
         }
     }
     match checker.next_missing(watch.complete_to) {
@@ -84,6 +92,9 @@ impl Watch {
 impl WatchChecker<'_> {
     fn event(&mut self, seen: &ObservedEvent) -> Result<(), CheckError> {
         let rv = seen.version.rv;
+        if let Some(expected) = self.rest_of_revision.pop_front() {
+            return seen.compare(&expected);
+        }
         if self.received.contains(&rv) {
             return Err(CheckError::Repeated(rv));
         }
@@ -104,12 +115,9 @@ impl WatchChecker<'_> {
                     false => CheckError::Dropped { missing, next: rv },
                 });
             }
-            Some(first) if first != *seen => {
-                let (saw, expected) = (seen.describe(), first.describe());
-                return Err(CheckError::Differs { rv, saw, expected });
-            }
-            Some(_) => {}
+            Some(first) => seen.compare(&first)?,
         }
+        self.rest_of_revision = expected.collect();
         self.received.insert(rv);
         self.position = rv;
         Ok(())
@@ -132,6 +140,13 @@ impl WatchChecker<'_> {
 }
 
 impl ObservedEvent {
+    fn compare(&self, expected: &Self) -> Result<(), CheckError> {
+        if self == expected {
+            return Ok(());
+        }
+        Err(CheckError::Differs { rv: self.version.rv, saw: self.describe(), expected: expected.describe() })
+    }
+
     fn describe(&self) -> String {
         format!("{:?} {}", self.kind, describe(&self.version))
     }

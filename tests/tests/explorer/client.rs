@@ -1,7 +1,6 @@
 //! A simulated client: it lists, follows a hub, falls behind, replays the shards' logs and rejoins. Its
 //! events are recorded for the checker.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rand::Rng;
@@ -54,7 +53,7 @@ pub(crate) enum ClientPhase {
 #[derive(Debug)]
 pub(crate) struct Replay {
     ranges: Vec<ReplayRange>,
-    buffer: BTreeMap<ResourceVersion, InterestEvent>,
+    buffer: Vec<InterestEvent>,
 }
 
 #[derive(Debug)]
@@ -220,8 +219,7 @@ impl Client {
                 let progress = Progress::starting_at(self.watch.position());
                 let ranges =
                     ranges(context).into_iter().map(|(shard, slots)| ReplayRange { shard, slots, progress });
-                self.phase =
-                    ClientPhase::Replaying(Replay { ranges: ranges.collect(), buffer: BTreeMap::new() });
+                self.phase = ClientPhase::Replaying(Replay { ranges: ranges.collect(), buffer: Vec::new() });
                 true
             }
         }
@@ -285,10 +283,10 @@ impl Client {
         };
         context.proxy_context.coverage.logs_elsewhere += usize::from(is_refused);
         let fresh = progress.take(statement).expect("the log starts at the requested position");
-        buffer.extend(fresh.map(|event| (event.rv, event)));
+        buffer.extend(fresh);
+        buffer.sort_by_key(|event| (event.rv, event.object.key().clone()));
         let replayed = ranges.iter().map(|range| range.progress.position()).min().unwrap_or(floor);
-        let later = buffer.split_off(&replayed.next());
-        let events: Vec<_> = std::mem::replace(buffer, later).into_values().collect();
+        let events: Vec<_> = buffer.extract_if(.., |event| event.rv <= replayed).collect();
         self.record(&events);
         self.bookmark(replayed);
         if replayed < floor {

@@ -5,6 +5,8 @@
 pub(crate) struct Coverage {
     /// Events released to hubs.
     pub(crate) released: usize,
+    /// Released events that share their revision with the one before.
+    pub(crate) released_together: usize,
     /// Lists that were read to their end.
     pub(crate) lists: usize,
     /// Lists that no replica could continue.
@@ -90,7 +92,8 @@ pub(crate) struct Coverage {
 type Count = (&'static str, fn(&mut Coverage) -> &mut usize);
 
 /// All counters, by name.
-const COUNTS: [Count; 41] = [
+const COUNTS: [Count; 42] = [
+    ("released_together", |coverage| &mut coverage.released_together),
     ("released", |coverage| &mut coverage.released),
     ("lists", |coverage| &mut coverage.lists),
     ("lists_broken", |coverage| &mut coverage.lists_broken),

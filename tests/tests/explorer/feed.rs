@@ -6,7 +6,7 @@ use std::sync::Arc;
 use rand::Rng;
 use rand::rngs::StdRng;
 use weir_core::message::{Change, FeedMessage, ListChunk, ListId};
-use weir_core::statement::Statement;
+use weir_core::statement::{Statement, whole_revisions};
 use weir_core::{History, Object, ResourceVersion, SourceId};
 use weir_shard_node::{Ring, RingBounds, bytes_of, bytes_of_statement, statement_of};
 use weir_tests::model::Upstream;
@@ -225,7 +225,7 @@ impl Feed {
             return None;
         }
         let remaining = context.upstream.changes(after, revision);
-        let changes = remaining[..remaining.len().min(context.rng.random_range(1..=4))].to_vec();
+        let changes = remaining[..whole_revisions(remaining, context.rng.random_range(1..=4))].to_vec();
         let bookmark = (changes.len() == remaining.len()).then_some(revision);
         Some(statement_of(self.source, after, changes, bookmark).expect("upstream's revisions increase"))
     }

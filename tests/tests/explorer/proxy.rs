@@ -109,6 +109,8 @@ impl Proxy {
                 }
                 Output::Release(id, events) => {
                     coverage.released += events.len();
+                    coverage.released_together +=
+                        events.windows(2).filter(|two| two[0].rv == two[1].rv).count();
                     let open = self.hubs.get_mut(&id).expect("only open interests are released");
                     open.hub.push(events);
                 }

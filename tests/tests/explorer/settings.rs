@@ -10,8 +10,10 @@ use weir_proxy::{HubBounds, NodeIndex};
 use weir_shard_node::RingBounds;
 use weir_tests::model::ModelInterest;
 
-/// The maximum number of events in one log response.
+/// The maximum number of revisions in one log response.
 pub(crate) const MAX_LOG: u64 = 4;
+/// The number of keys that are written, and so the most events of one revision.
+pub(crate) const KEYS: usize = 10;
 
 /// The settings of one run.
 #[derive(Clone, Debug)]

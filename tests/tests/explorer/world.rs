@@ -132,7 +132,7 @@ impl World {
     pub(crate) fn check(&mut self) {
         self.shards.iter().for_each(|shard| shard.node.store().check());
         for proxy in &self.proxies {
-            proxy.merges.check(settings::MAX_LOG as usize);
+            proxy.merges.check((settings::MAX_LOG as usize + 2) * settings::KEYS);
             let has_unavailable_shard =
                 !proxy.merges.unavailable_shards().is_empty() && !proxy.merges.is_empty();
             self.coverage.waited += usize::from(has_unavailable_shard);
@@ -147,6 +147,7 @@ impl World {
             let Some(upstream) = self.histories.last_mut() else { return };
             let existing = upstream.pods().get(&pod.key()).cloned();
             match (existing, self.rng.random_range(0..10)) {
+                (_, 0) if self.rng.random_bool(0.3) => upstream.expire(|| self.rng.random_bool(0.6)),
                 (_, 0) => upstream.skip(),
                 (Some(old), 1..4) => drop(upstream.delete(&old.key())),
                 (Some(old), _) => drop(upstream.put(Pod { uid: old.uid, ..pod })),

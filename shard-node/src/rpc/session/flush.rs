@@ -1,5 +1,5 @@
 //! Packs the shards' messages, in order, into flushes of bounded size. A statement that does not fit is split
-//! after an event. Each part has all events of its interval, so it is valid even if the rest never arrives.
+//! after a revision. Each part has all events of its interval, so it is valid even if the rest never arrives.
 //!
 //! Object bytes are neither copied nor encoded here; they are encoded once, into the connection's buffer.
 //! Flushes are not shared between sessions: a statement starts where the previous one on its session ended,
@@ -55,7 +55,7 @@ impl FlushBuilder {
         };
         let mut after = statement.after().get();
         let mut events: Vec<wire::Delivery> = Vec::new();
-        for delivery in statement.events() {
+        for revision in statement.events().chunk_by(|a, b| a.rv == b.rv) {
             if self.bytes >= BATCH_BYTES
                 && let Some(to) = events.last().map(|last| last.rv)
             {
@@ -63,8 +63,8 @@ impl FlushBuilder {
                 after = to;
             }
             self.close_if_full();
-            self.bytes += size(delivery);
-            events.push(delivery.into());
+            self.bytes += revision.iter().map(size).sum::<usize>();
+            events.extend(revision.iter().map(wire::Delivery::from));
         }
         self.push(mirror, part(after, statement.to().get(), events));
     }
