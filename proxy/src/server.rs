@@ -8,6 +8,7 @@
 //! first to close.
 
 pub(crate) mod accept;
+mod chunks;
 mod forwarder_check;
 mod http2;
 mod idle;
@@ -275,6 +276,7 @@ impl Server {
             let handshake = Handshake::mark(&mut request).map(|handshake| (handshake, slot.clone()));
             let is_last = is_draining || self.rebalancing.picks(&request);
             let response = context.clone().respond(request, responses.clone(), move |response| {
+                chunks::one_event_each(response);
                 if is_last && response.status() != StatusCode::SWITCHING_PROTOCOLS {
                     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
                 }
