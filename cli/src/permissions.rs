@@ -96,7 +96,12 @@ impl Scope {
             need: if self.named.is_empty() { Need::Optional } else { Need::Always },
             policy,
         });
-        let mirrored = Role { name: "weir:mirrored", rules: mirror_rules.collect() };
+        let events = ["", "events.k8s.io"].into_iter().filter(|_| self.has_built_in).map(|group| Rule {
+            reason: "Mirrors Events for clients that poll them. Without it, their reads are passed through.",
+            need: Need::Optional,
+            policy: PolicyRule::on(group, &["events"], &["list", "watch"]),
+        });
+        let mirrored = Role { name: "weir:mirrored", rules: mirror_rules.chain(events).collect() };
         let roles = [Role { name: "weir:shard", rules }, mirrored];
         roles.into_iter().filter(|role| !role.rules.is_empty()).collect()
     }
@@ -118,9 +123,14 @@ impl Scope {
         Role { name: "weir:proxy", rules }
     }
 
-    /// The rules that would let weir write the tick object of every mirrored resource.
+    /// The rules that would let weir write the tick object of every mirrored resource that has ticks.
     pub(crate) fn tick_rules(&self) -> Vec<PolicyRule> {
-        self.rules_by_group(&["patch"]).into_iter().map(|rule| rule.named(&[TICK_NAME])).collect()
+        let named = self.named.iter().filter(|resource| !resource.is_events()).cloned().collect();
+        Self { named, ..*self }
+            .rules_by_group(&["patch"])
+            .into_iter()
+            .map(|rule| rule.named(&[TICK_NAME]))
+            .collect()
     }
 
     /// Whether weir may discover any resource.
@@ -332,10 +342,10 @@ mod tests {
         let roles = scope.shard_roles();
         assert_eq!(roles[0].to_string(), printed(&[]));
         let text = roles[1].to_string();
-        for resource in ["gauges", "pods", "servicecidrs", "resourceslices"] {
+        for resource in ["gauges", "pods", "servicecidrs", "resourceslices", "events"] {
             assert!(text.contains(&quoted(resource)), "{resource} is not in\n{text}");
         }
-        for resource in ["secrets", "events", "leases", "componentstatuses", "workloads"] {
+        for resource in ["secrets", "leases", "componentstatuses", "workloads"] {
             assert!(!text.contains(&quoted(resource)), "{resource} is in\n{text}");
         }
     }

@@ -18,6 +18,10 @@ pub const MAX_COMPARED_SCOPE: usize = 1_000;
 /// namespaces.
 pub const MAX_COMPARED_COLLECTION: usize = 5_000;
 
+/// The most Events in a scope that is compared with upstream's. Any list of Events reads its whole scope from etcd, so a
+/// comparison costs no more than one of the reads that share it.
+pub const MAX_COMPARED_EVENTS: usize = 50_000;
+
 /// Restricts a collection to a namespace, a name or both. Both are matched exactly, not as prefixes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Scope {

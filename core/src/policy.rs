@@ -25,12 +25,6 @@ impl From<GroupResource> for NamedResource {
     }
 }
 
-/// Whether the resource is Events, which no policy allows. etcd expires many of them in one revision, whereas
-/// a mirror has one change per revision, and their field `source` is computed.
-pub fn is_never_mirrored(resource: &GroupResource) -> bool {
-    &*resource.resource == "events" && matches!(&*resource.group, "" | "events.k8s.io")
-}
-
 /// A mirror that is loaded at startup, and excludes no other.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Preload {
@@ -57,7 +51,7 @@ impl MirrorPolicy {
             true => !EXCLUDED_BY_DEFAULT.contains(&resource.to_string().as_str()),
             false => self.names(&resource),
         };
-        !is_never_mirrored(&resource) && (is_allowed || self.preloads_of(&resource).next().is_some())
+        is_allowed || self.preloads_of(&resource).next().is_some()
     }
 
     /// Whether the allowlist has the resource.
@@ -107,9 +101,7 @@ mod tests {
     fn default_policy_allows_all_but_excluded_resources() {
         let policy = MirrorPolicy::default();
         assert!(policy.allows(&pods()));
-        for (group, resource) in
-            [("", "events"), ("events.k8s.io", "events"), ("coordination.k8s.io", "leases"), ("", "secrets")]
-        {
+        for (group, resource) in [("coordination.k8s.io", "leases"), ("", "secrets")] {
             assert!(!policy.allows(&GroupVersionResource::new(group, "v1", resource)), "{resource}.{group}");
         }
     }
@@ -122,12 +114,6 @@ mod tests {
     }
 
     #[test]
-    fn allowlist_of_only_events_allows_nothing() {
-        let policy = MirrorPolicy { named: vec![named("events")], preloads: Vec::new() };
-        assert!(!policy.allows(&GroupVersionResource::new("", "v1", "events")) && !policy.allows(&pods()));
-    }
-
-    #[test]
     fn a_preload_allows_its_resource_pins_its_representation_and_excludes_nothing() {
         let core = |name| GroupVersionResource::new("", "v1", name);
         let preload = |name| Preload { named: named(name), representation: Representation::PROTOBUF };
@@ -135,11 +121,11 @@ mod tests {
         let allowed = |policy: &MirrorPolicy| {
             ["secrets", "pods", "nodes", "events"].map(|name| policy.allows(&core(name)))
         };
-        assert_eq!(allowed(&policy), [false, true, true, false]);
+        assert_eq!(allowed(&policy), [false, true, true, true]);
         policy.preloads = vec![preload("secrets"), preload("events")];
-        assert_eq!(allowed(&policy), [true, true, true, false]);
+        assert_eq!(allowed(&policy), [true, true, true, true]);
         policy.named.push(named("pods"));
-        assert_eq!(allowed(&policy), [true, true, false, false]);
+        assert_eq!(allowed(&policy), [true, true, false, true]);
         let pins = |representation| policy.pins(&core("secrets").mirrored_as(representation));
         assert_eq!([Representation::PROTOBUF, Representation::JSON].map(pins), [true, false]);
     }

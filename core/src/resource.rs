@@ -38,6 +38,11 @@ impl GroupResource {
         let (resource, group) = text.split_once('.').unwrap_or((text, ""));
         Self { group: group.into(), resource: resource.into() }
     }
+
+    /// See [`GroupVersionResource::is_events`].
+    pub fn is_events(&self) -> bool {
+        is_events(&self.group, &self.resource)
+    }
 }
 
 impl fmt::Display for GroupResource {
@@ -66,6 +71,12 @@ impl GroupVersionResource {
         GroupResource { group: self.group.clone(), resource: self.resource.clone() }
     }
 
+    /// Whether it is Events, in either API group. The apiserver has no watch cache for them, so each list reads its whole
+    /// scope from etcd and no watch gets a periodic bookmark. etcd expires many of them in one revision.
+    pub fn is_events(&self) -> bool {
+        is_events(&self.group, &self.resource)
+    }
+
     /// The collection's path across all namespaces, for example `/apis/apps/v1/deployments`.
     pub fn collection_path(&self) -> String {
         if self.group.is_empty() {
@@ -81,6 +92,10 @@ impl fmt::Display for GroupVersionResource {
         write_group_resource(f, &self.group, &self.resource)?;
         write!(f, "@{}", self.version)
     }
+}
+
+fn is_events(group: &str, resource: &str) -> bool {
+    resource == "events" && matches!(group, "" | "events.k8s.io")
 }
 
 fn write_group_resource(f: &mut fmt::Formatter<'_>, group: &str, resource: &str) -> fmt::Result {

@@ -34,6 +34,11 @@ impl ResourceVersion {
         Self(self.0.saturating_add(1))
     }
 
+    /// The resourceVersion before this one. Saturates at 0.
+    pub const fn previous(self) -> Self {
+        Self(self.0.saturating_sub(1))
+    }
+
     /// Whether this is 0, which means "any state" in the API.
     pub const fn is_zero(self) -> bool {
         self.0 == 0

@@ -47,8 +47,7 @@ impl TryFrom<wire::MirrorSpec> for MirrorSpec {
                 (JsonForm::Custom, Some(CustomFields { is_namespaced, json_paths }))
             }
         };
-        let table =
-            FieldTable::of(&id.resource, custom.as_ref()).ok_or(ProtocolError::Invalid("spec.mirror"))?;
+        let table = FieldTable::of(&id.resource, custom.as_ref());
         let schema = ObjectSchema::of(table, id.representation).map_err(|error| match error {
             SchemaError::Paths(_) => ProtocolError::Invalid("spec.json_paths"),
             SchemaError::NoProtobuf => ProtocolError::Invalid("spec.encoding"),

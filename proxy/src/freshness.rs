@@ -35,7 +35,7 @@ use weir_core::{ResourceVersion, Slot, Status};
 
 use self::comparison::is_comparable;
 use crate::mirror::Mirror;
-use crate::mirror::epoch::Epoch;
+use crate::mirror::epoch::{Epoch, Match};
 use crate::mirror::feed::Probe;
 use crate::mirror::proofs::{Proof, ProofOutcome};
 use crate::pass::Pass;
@@ -99,6 +99,12 @@ impl Fresh {
     }
 }
 
+impl From<Match> for Fresh {
+    fn from(Match { label, at }: Match) -> Self {
+        Self { content: at, ..Self::at(label) }
+    }
+}
+
 /// Waits until the mirror satisfies `freshness` for `scope`, and records the outcome in the proof metrics.
 pub async fn prove(
     mirror: &Mirror,
@@ -113,7 +119,10 @@ pub async fn prove(
     let reached = match freshness {
         Freshness::Consistent => Box::pin(prove_consistent(mirror, &epoch, scope, fallback)).await,
         Freshness::NotOlderThan(wanted) if epoch.newest() < Some(wanted) => {
-            Box::pin(prove_revision(mirror, &epoch, Some(scope), wanted)).await
+            match epoch.last_match(scope).filter(|last| last.label >= wanted) {
+                Some(last) => Ok(Fresh::from(last)),
+                None => Box::pin(prove_revision(mirror, &epoch, Some(scope), wanted)).await,
+            }
         }
         Freshness::NotOlderThan(min) => Ok(Fresh::at(epoch.wait_for_newest(min).await.ok_or(LOADING)?)),
         Freshness::Any => Ok(Fresh::at(epoch.wait_for_newest(ResourceVersion::ZERO).await.ok_or(LOADING)?)),
@@ -178,7 +187,8 @@ async fn prove_revision(
     wanted: ResourceVersion,
 ) -> Result<Fresh, NotFresh> {
     if let Ok(fresh) = timeout(REVISION_TIMEOUT, driver::prove(mirror, epoch, scope, Some(wanted))).await {
-        return fresh.ok_or(LOADING);
+        return fresh
+            .ok_or_else(|| epoch.shards.window().map_or(LOADING, |_| NotFresh::Pass(Pass::Freshness)));
     }
     let current = epoch.shards.window().ok_or(LOADING)?.frontier;
     if epoch.highest_proved() >= wanted {
@@ -201,8 +211,8 @@ pub(crate) async fn prove_exact(mirror: &Mirror, wanted: ResourceVersion) -> Res
 /// The state of `scope` at exactly `label`, a revision beyond the frontier, if a comparison has just proved it.
 pub(crate) fn compared_state(mirror: &Mirror, scope: &Scope, label: ResourceVersion) -> Option<Proved> {
     let epoch = mirror.epoch()?;
-    let content = epoch.matching_revision(scope, label)?;
-    Some(Proved { epoch, fresh: Fresh { content, ..Fresh::at(label) } })
+    let fresh = epoch.last_match(scope).filter(|last| last.label == label)?.into();
+    Some(Proved { epoch, fresh })
 }
 
 /// Whether upstream has reached `wanted`, a revision beyond the mirror's. `None` if the probe fails or times

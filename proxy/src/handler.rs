@@ -29,7 +29,7 @@ mod upstream_watch;
 mod verdict;
 pub(crate) mod watch;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use http::header::ACCEPT_ENCODING;
@@ -295,6 +295,7 @@ impl Proxy {
     ) -> Result<Outcome, Status> {
         tracing::debug!(%reason, "no permit");
         let (pass, admission) = match reason {
+            NoPermit::QueueFull if context.request.is_for_events() => (Pass::NoPermit, Admission::Free),
             NoPermit::QueueFull => return Err(Rejection::ReviewQueueFull.into()),
             NoPermit::Undecided => (Pass::NoPermit, Admission::Limited(ListSize::guess(context.request))),
             NoPermit::Unavailable => (Pass::NoPermit, Admission::Free),
@@ -309,7 +310,7 @@ impl Proxy {
     async fn serve(&self, context: RequestContext<'_>, permit: &Permit) -> Result<Verdict, Status> {
         if self.flow_control.lacks_memory(context.request) {
             // A list that is passed through takes little memory, but a watch takes more than at a mirror.
-            return match context.request.is_watch() {
+            return match context.request.is_watch() && !context.request.is_for_events() {
                 true => Err(Rejection::MemoryLimit.into()),
                 false => Ok(Verdict::limited(Pass::MemoryPressure, context.request)),
             };
@@ -317,7 +318,8 @@ impl Proxy {
         let verdict = match self.route(context).await? {
             Route::Mirror { mirror, in_use, format } => {
                 self.authorizer.record_served(&context.request.resource);
-                MirrorRead { proxy: self, context, permit, mirror, in_use, format }.serve().await?
+                let wait = OnceLock::new();
+                MirrorRead { proxy: self, context, permit, mirror, in_use, format, wait }.serve().await?
             }
             Route::Upstream(verdict) => verdict,
         };

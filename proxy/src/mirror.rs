@@ -18,6 +18,7 @@ mod memory;
 mod nodes;
 pub(crate) mod options;
 pub(crate) mod point_reads;
+pub(crate) mod pollers;
 pub(crate) mod proofs;
 pub(crate) mod registry;
 pub(crate) mod remaining;
@@ -44,6 +45,7 @@ use self::feed::Feed;
 use self::fleets::Fleets;
 use self::get_sharing::GetSharing;
 use self::point_reads::PointReads;
+use self::pollers::Pollers;
 use self::proofs::Proofs;
 use self::remaining::RemainingCounts;
 use self::totals::Totals;
@@ -66,6 +68,7 @@ pub struct Mirror {
     namespace_reads: PointReads,
     get_sharing: GetSharing,
     fleets: Fleets,
+    pollers: Pollers,
     totals: Totals,
     /// Set before the mirror is ready, if its feed is in this process.
     gap: OnceLock<Gap>,
@@ -94,6 +97,7 @@ impl Mirror {
             namespace_reads: PointReads::default(),
             get_sharing: GetSharing::default(),
             fleets: Fleets::default(),
+            pollers: Pollers::default(),
             totals: Totals::default(),
             gap: OnceLock::new(),
             mismatch: watch::Sender::new(None),
@@ -103,6 +107,11 @@ impl Mirror {
     /// The mirrored resource and its schema.
     pub(crate) fn spec(&self) -> &Arc<MirrorSpec> {
         &self.spec
+    }
+
+    /// See [`GroupVersionResource::is_events`](weir_core::GroupVersionResource::is_events).
+    pub(crate) fn is_events(&self) -> bool {
+        self.spec.id.resource.is_events()
     }
 
     /// The details that responses copy from upstream, such as warnings. `None` before the first list.
@@ -153,6 +162,11 @@ impl Mirror {
     /// The recent readers that needed a proof.
     pub(crate) fn fleets(&self) -> &Fleets {
         &self.fleets
+    }
+
+    /// Like [`Self::fleets`], for Events.
+    pub(crate) fn pollers(&self) -> &Pollers {
+        &self.pollers
     }
 
     /// The proof metrics and timeout.

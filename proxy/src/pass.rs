@@ -9,7 +9,7 @@ pub enum Pass {
     Upgrade,
     /// The path cannot name a mirror, or the resource has none for an unknown cause.
     NotMirrored,
-    /// The resource is Events.
+    /// The request is a get of an Event, or a read of Events with a shard selector.
     NeverMirrored,
     /// The resource is mirrored only if it is named.
     ExcludedByDefault,
@@ -43,6 +43,8 @@ pub enum Pass {
     TableRefused(Refusal),
     /// The request's options need upstream's own handling.
     Options,
+    /// A watch of Events is beyond the limit on different selectors.
+    TooManySelectors,
     /// The query has a parameter that weir does not know.
     UnknownParameter,
     /// Upstream's lists have a metadata field that weir does not know.
@@ -112,6 +114,7 @@ impl Pass {
             Self::Table => (PassReason::Encoding, Some("Table")),
             Self::TableRefused(refusal) => (PassReason::Encoding, Some(refusal.cause())),
             Self::Options => (PassReason::Options, None),
+            Self::TooManySelectors => (PassReason::Options, Some("TooManySelectors")),
             Self::UnknownParameter => (PassReason::Options, Some("UnknownParameter")),
             Self::UnknownListField => (PassReason::UnknownListField, None),
             Self::Freshness => (PassReason::Freshness, None),

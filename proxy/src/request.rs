@@ -168,8 +168,18 @@ impl ReadRequest {
             && ["labelSelector", "fieldSelector", "continue"].into_iter().all(is_unset)
     }
 
+    /// See [`GroupVersionResource::is_events`].
+    pub(crate) fn is_for_events(&self) -> bool {
+        self.resource.is_events()
+    }
+
+    /// Whether the objects of a mirror have the fields by which it selects.
+    pub(crate) fn can_select_in(&self, id: &MirrorId) -> bool {
+        id.representation.has_fields() || !self.selects_beyond_metadata()
+    }
+
     /// Whether a list or watch selects by a field other than the name and the namespace.
-    pub(crate) fn selects_beyond_metadata(&self) -> bool {
+    fn selects_beyond_metadata(&self) -> bool {
         let is_metadata = |label: &str| matches!(label, "metadata.name" | "metadata.namespace");
         self.kind() != ReadKind::Get
             && self.valid_options().is_some_and(|options| {

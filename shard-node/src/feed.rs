@@ -24,6 +24,7 @@
 mod api_service;
 mod connection;
 pub(crate) mod consistency;
+mod count;
 mod definition;
 pub(crate) mod discovery;
 mod error;

@@ -266,7 +266,10 @@ impl FeedRegistry {
         let (feed, reflector) = match discovery.await {
             Ok(discovered) => discovered,
             Err(error) => {
-                warn!(resource = %id, error = &error as &dyn std::error::Error, "cannot start the feed");
+                // The permission for Events is optional. The host warns if they are configured.
+                if !(id.resource.is_events() && error.is_forbidden()) {
+                    warn!(resource = %id, error = &error as &dyn std::error::Error, "cannot start the feed");
+                }
                 let ttl = error.ttl();
                 // Only this task sets the result.
                 let _ = entry.set(Err(error));

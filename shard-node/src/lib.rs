@@ -50,7 +50,7 @@ pub use feed::request::{RequestError, get_as, get_json};
 pub use feed::ring::{
     ResumePosition, Ring, RingBounds, RingPoll, SubscriberId, bytes_of, bytes_of_statement, statement_of,
 };
-pub use feed_registry::configured::{StartupRetries, mirrorable, version_to_load, warn_of_forbidden};
+pub use feed_registry::configured::{StartupRetries, version_to_load, warn_of_forbidden};
 pub use feed_registry::starting::{DiscoveryError, describe, preferred_version};
 pub use feed_registry::{FeedRegistry, FeedRegistryMetrics, FeedRegistryOptions, FeedRegistryParts};
 pub use follower::passive::{PassiveError, PassiveFollower, estimated_bytes};

@@ -5,13 +5,14 @@
 //! 3. unused mirrors, or in a proxy its local replicas;
 //! 4. the statements that slow subscribers have not read, which a backfill can fetch again. What is left in the rings is
 //!    being delivered and will be free in seconds, so it causes no later step;
-//! 5. the old content of mirrors that are listing again, as after a restart of the apiservers. They load at once, as if
+//! 5. the mirrors of Events, which a storm can make larger than all others, and on which no node depends;
+//! 6. the old content of mirrors that are listing again, as after a restart of the apiservers. They load at once, as if
 //!    for the first time. Their watches would have ended with the list anyway;
-//! 6. mirrors that are loading a list, and have no room beside those in greater demand;
-//! 7. younger events;
-//! 8. loaded mirrors that have no such room.
+//! 7. mirrors that are loading a list, and have no room beside those in greater demand;
+//! 8. younger events;
+//! 9. loaded mirrors that have no such room.
 //!
-//! The mirrors of steps 6 and 8 are abandoned: their reads pass through until a backoff has ended. If that is not enough,
+//! The mirrors of steps 5, 7 and 9 are abandoned: their reads pass through until a backoff has ended. If that is not enough,
 //! as in a proxy whose hubs exceed the limit, new lists are passed through, and then new watches are rejected.
 //!
 //! The limit applies to accounted bytes, which fall as soon as something is freed. `ceiling` applies to all others too,
@@ -30,6 +31,7 @@ pub(crate) mod rings;
 #[cfg(test)]
 mod tests;
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -98,18 +100,20 @@ enum ReclaimStep {
     Windows,
     IdleMirrors,
     OverdueStatements,
+    EventMirrors,
     RelistingMirrors,
     LoadingMirrors,
     YoungWindows,
     LoadedMirrors,
 }
 
-const RECLAIM_STEPS: [ReclaimStep; 9] = [
+const RECLAIM_STEPS: [ReclaimStep; 10] = [
     ReclaimStep::ReadStatements,
     ReclaimStep::CachedResponses,
     ReclaimStep::Windows,
     ReclaimStep::IdleMirrors,
     ReclaimStep::OverdueStatements,
+    ReclaimStep::EventMirrors,
     ReclaimStep::RelistingMirrors,
     ReclaimStep::LoadingMirrors,
     ReclaimStep::YoungWindows,
@@ -219,6 +223,7 @@ impl<H: MemoryHolder> MemoryLimiter<H> {
             ReclaimStep::Windows => self.trim_windows(cells, &TRIM_AGES, wanted),
             ReclaimStep::IdleMirrors => self.holder.end_idle(wanted),
             ReclaimStep::OverdueStatements => self.shed_rings(CountedRing::drop_overdue, wanted),
+            ReclaimStep::EventMirrors => self.abandon_events(wanted),
             ReclaimStep::RelistingMirrors => self.reload_relisting(wanted),
             ReclaimStep::LoadingMirrors => self.abandon(|mirror| mirror.loading > 0, wanted),
             ReclaimStep::YoungWindows => self.trim_windows(cells, &YOUNG_TRIM_AGES, wanted),
@@ -268,16 +273,27 @@ impl<H: MemoryHolder> MemoryLimiter<H> {
 
     /// Abandons those candidates that have no room, the least wanted first, until `wanted` bytes are freed. Returns the bytes freed.
     fn abandon(&self, is_candidate: fn(&Footprint) -> bool, wanted: usize) -> usize {
-        let mut ranking = self.ranking.lock();
-        let mut mirrors = ranking.choose_abandoned(self.holder.footprints(), wanted, self.limit);
+        let mut mirrors = self.ranking.lock().choose_abandoned(self.holder.footprints(), wanted, self.limit);
         mirrors.retain(is_candidate);
         mirrors.reverse();
+        self.abandon_in_order(mirrors, wanted)
+    }
+
+    /// Abandons mirrors of Events, the largest first.
+    fn abandon_events(&self, wanted: usize) -> usize {
+        let mut mirrors = self.holder.footprints();
+        mirrors.retain(|mirror| mirror.id.resource.is_events() && mirror.total() > 0);
+        mirrors.sort_by_key(|mirror| Reverse(mirror.total()));
+        self.abandon_in_order(mirrors, wanted)
+    }
+
+    fn abandon_in_order(&self, mirrors: Vec<Footprint>, wanted: usize) -> usize {
         free_until(wanted, mirrors, |mirror| {
             error!(
                 resource = %mirror.id, bytes = mirror.total(), limit = self.limit,
                 "mirror does not fit in the memory limit and is passed through; raise --memory-limit or add shards"
             );
-            ranking.record_abandoned(&mirror);
+            self.ranking.lock().record_abandoned(&mirror);
             self.holder.abandon(&mirror.id);
             mirror.total()
         })

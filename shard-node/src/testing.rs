@@ -24,7 +24,7 @@ pub(crate) fn rv(number: u64) -> ResourceVersion {
 }
 
 pub(crate) fn table() -> FieldTable {
-    FieldTable::of(&GroupVersionResource::new("", "v1", "pods"), None).unwrap()
+    FieldTable::of(&GroupVersionResource::new("", "v1", "pods"), None)
 }
 
 pub(crate) fn interest(

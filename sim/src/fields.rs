@@ -23,11 +23,6 @@ const EVENTS: &[Path] = &[
     ("type", &["type"]),
 ];
 
-/// Whether events support this field label. Core's table omits events because they are never mirrored.
-pub(crate) fn is_event_field(label: &str) -> bool {
-    ["metadata.name", "metadata.namespace"].contains(&label) || EVENTS.iter().any(|(own, _)| *own == label)
-}
-
 /// The fields of a built-in kind with their values.
 pub(crate) fn values(info: &ResourceInfo, tree: &Node) -> Vec<(&'static str, String)> {
     if info.is_custom() {

@@ -293,5 +293,5 @@ fn sharded(path: &str, start: u128, end: u128) -> Interest {
 }
 
 fn table() -> FieldTable {
-    FieldTable::of(&GroupVersionResource::new("", "v1", "pods"), None).expect("pods have a table")
+    FieldTable::of(&GroupVersionResource::new("", "v1", "pods"), None)
 }

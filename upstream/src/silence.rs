@@ -9,6 +9,7 @@
 //!   catch-up often just wins the race.
 //! * the catch-up gets 410, and the first watch has owed a bookmark for over a minute. The 410 alone is no evidence,
 //!   since the catch-up may have reached an apiserver that has just restarted, and a new watch would end in a relist.
+//!   Nor is a 410 from etcd: a kind without a watch cache owes no bookmark.
 //!
 //! [`PauseSchedule`] says when to send a catch-up, and [`Silence`] judges its result.
 //!
@@ -117,7 +118,7 @@ impl Silence {
         }
     }
 
-    /// A catch-up has got 410.
+    /// A catch-up has got 410 from a watch cache.
     pub fn on_catch_up_expired(&mut self, now: Instant) {
         if self.missed_probe.is_some_and(|(_, probed_at)| now - probed_at >= BOOKMARK_TIMEOUT) {
             self.expired_at = Some(now);

@@ -97,7 +97,7 @@ pub(crate) struct PeerArguments {
 #[derive(Debug, Args)]
 pub(crate) struct CommonArguments {
     /// Mirror only these resources, named as for kubectl, and load them before reporting ready: pods,deploy.
-    /// By default all resources but events, leases and secrets are mirrored on demand.
+    /// By default all resources but leases and secrets are mirrored on demand.
     #[arg(long, value_name = "RESOURCE,…", value_delimiter = ',')]
     pub(crate) mirror: Vec<String>,
     /// Also mirror these resources, and load them before reporting ready: pods,secrets:protobuf. The encoding is

@@ -32,7 +32,7 @@ pub(crate) struct RbacArguments {
     /// is left out and you must grant list and watch yourself.
     #[arg(long, value_name = "RESOURCE,…", value_delimiter = ',')]
     mirror: Vec<String>,
-    /// Allow every built-in resource that weir mirrors on demand: all but events, leases and secrets.
+    /// Allow every built-in resource that weir mirrors on demand: all but leases and secrets.
     #[arg(long)]
     built_in: bool,
     /// Bind the roles for reading the apiserver (`weir shard` or `weir serve`) to this service account.

@@ -40,7 +40,9 @@ pub(super) fn explain(pass: Pass, resources: &[&str]) -> Explanation {
         Pass::NotARead => normal("Writes, subresources and discovery always go to the apiserver."),
         Pass::Upgrade => normal("Upgrades, such as exec and port-forward, are tunneled to the apiserver."),
         Pass::NotMirrored => avoidable("The resource had no mirror.", "Look for `not mirrored` in the log."),
-        Pass::NeverMirrored => normal("Events are never mirrored, since no mirror can serve them exactly."),
+        Pass::NeverMirrored => {
+            normal("Gets of Events, and their reads with a shard selector, are always passed.")
+        }
         Pass::ExcludedByDefault => avoidable(
             "Secrets and leases are not mirrored by default.",
             "Name the resource in --preload, if weir may hold all of its objects.",
@@ -78,6 +80,9 @@ pub(super) fn explain(pass: Pass, resources: &[&str]) -> Explanation {
         ),
         Pass::Table => avoidable("No mirror holds this kind of Table.", "With kubectl, use -o json."),
         Pass::Options => normal("The path or a value in the field selector is over 1 KiB."),
+        Pass::TooManySelectors => {
+            normal("The watches of Events have more different selectors than weir serves.")
+        }
         Pass::UnknownParameter => normal("The query has a parameter that weir does not know."),
         Pass::UnknownListField => {
             avoidable("The apiserver's lists have a field that weir does not know.", "Upgrade weir.")

@@ -29,9 +29,10 @@ pub(super) fn is_always_served(resource: &GroupResource) -> bool {
     rows().any(|row| row.entry.resource == *resource && row.served == "always")
 }
 
-/// The resources of a default apiserver that weir mirrors on demand.
+/// The resources of a default apiserver that weir mirrors on demand, except Events, whose permission is granted apart.
 pub(crate) fn mirrored_on_demand() -> impl Iterator<Item = GroupResource> {
-    let watchable = rows().filter(|row| row.entry.can_watch && row.served != "gated");
+    let watchable =
+        rows().filter(|row| row.entry.can_watch && row.served != "gated" && !row.entry.resource.is_events());
     watchable.map(|row| row.entry.resource).filter(|GroupResource { group, resource }| {
         MirrorPolicy::default().allows(&GroupVersionResource::new(group, "", resource))
     })

@@ -2,7 +2,7 @@
 
 use super::message::{self, NumberPaths};
 use crate::representation::{Format, Representation};
-use crate::scan::{self, FieldPathError, FieldPaths, ScanError, ScannedObject};
+use crate::scan::{self, FieldPathError, FieldPaths, ScanError, ScannedObject, Text};
 use crate::selector::FieldTable;
 
 /// The fields to extract from each object of a mirror, and their paths in the mirror's encoding.
@@ -73,6 +73,16 @@ impl ObjectSchema {
 
     /// Scans one object as upstream sent it.
     pub fn scan<'a>(&self, raw: &'a [u8]) -> Result<ScannedObject<'a>, ScanError> {
+        let mut scanned = self.scan_paths(raw)?;
+        if let Some((field, other)) = self.table.fallback
+            && scanned.fields.get(field).is_some_and(|text| text.as_ref().is_none_or(Text::is_empty))
+        {
+            scanned.fields[field] = scanned.fields[other].clone();
+        }
+        Ok(scanned)
+    }
+
+    fn scan_paths<'a>(&self, raw: &'a [u8]) -> Result<ScannedObject<'a>, ScanError> {
         match &self.paths {
             Paths::Json(paths) => scan::scan(raw, paths),
             Paths::Protobuf(paths) => message::scan(raw, paths),

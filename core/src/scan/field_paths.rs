@@ -3,7 +3,7 @@
 //! A step is a key, or `[N]` for an array index. Keys may contain dots, so a path is a list of steps and
 //! never a dotted string.
 
-/// A built-in kind has at most 9 selectable fields, and a CRD may declare 8.
+/// A built-in kind has at most 11 selectable fields, and a CRD may declare 8.
 const MAX_PATHS: usize = 32;
 /// Bounds the scanner's recursion, which is one level per step.
 const MAX_STEPS: usize = 32;

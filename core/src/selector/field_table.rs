@@ -19,6 +19,8 @@ const NAMESPACE: &str = "metadata.namespace";
 pub struct FieldTable {
     labels: Vec<Label>,
     fields: Vec<SelectableField>,
+    /// A field, and the one whose value it takes if it is empty.
+    pub(crate) fallback: Option<(usize, usize)>,
     error_style: LabelErrorStyle,
     group_version: String,
 }
@@ -119,20 +121,13 @@ struct Label {
 }
 
 impl FieldTable {
-    /// The table for a resource. Pass `custom` for a custom resource. Returns `None` for Events, whose fields
-    /// have no single path, so their requests must be delegated upstream.
-    pub fn of(resource: &GroupVersionResource, custom: Option<&CustomFields>) -> Option<Self> {
-        if let Some(custom) = custom {
-            return Some(Self::of_custom(resource, custom));
+    /// The table for a resource. Pass `custom` for a custom resource.
+    pub fn of(resource: &GroupVersionResource, custom: Option<&CustomFields>) -> Self {
+        match (custom, builtin::find(&resource.group, &resource.resource)) {
+            (Some(custom), _) => Self::of_custom(resource, custom),
+            (None, Some(entry)) => Self::of_built_in(resource, entry),
+            (None, None) => Self::new(resource, LabelErrorStyle::Unknown, true),
         }
-        if builtin::has_computed_field(&resource.group, &resource.resource) {
-            return None;
-        }
-        let built_in = builtin::find(&resource.group, &resource.resource);
-        Some(built_in.map_or_else(
-            || Self::new(resource, LabelErrorStyle::Unknown, true),
-            |entry| Self::of_built_in(resource, entry),
-        ))
     }
 
     /// A generic table with only name and namespace.
@@ -167,6 +162,7 @@ impl FieldTable {
         let mut table = Self {
             labels: Vec::new(),
             fields: Vec::new(),
+            fallback: None,
             error_style,
             group_version: resource.api_version(),
         };
@@ -185,6 +181,9 @@ impl FieldTable {
                 None => table.push_label(field.label, FieldTarget::NeverSet, field.value),
             }
         }
+        let index = |label| table.fields.iter().position(|field| field.label == label);
+        let (field, other) = builtin::FALLBACK;
+        table.fallback = index(field).zip(index(other));
         table
     }
 

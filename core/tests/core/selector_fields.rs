@@ -10,7 +10,7 @@ use weir_core::selector::{CustomFields, FieldSelector, FieldTable, FieldTarget, 
 
 fn table(group: &str, version: &str, resource: &str) -> FieldTable {
     let resource = GroupVersionResource::new(group, version, resource);
-    FieldTable::of(&resource, None).expect("the resource has a table")
+    FieldTable::of(&resource, None)
 }
 
 fn resolve(table: &FieldTable, text: &str) -> Result<Vec<FieldTerm>, String> {
@@ -131,8 +131,20 @@ fn field_paths_match_serialized_objects() {
         let paths: Vec<String> = table.fields().iter().map(|field| field.path.join(".")).collect();
         assert_eq!(paths, fields, "{resource}");
     }
-    for group in ["", "events.k8s.io"] {
-        assert_eq!(FieldTable::of(&GroupVersionResource::new(group, "v1", "events"), None), None);
+}
+
+#[test]
+fn an_event_without_a_source_is_selected_by_its_reporting_component() {
+    let events = table("", "v1", "events");
+    let index = events.fields().iter().position(|field| field.label == "source").unwrap();
+    let schema = weir_core::object::ObjectSchema::new(events).unwrap();
+    for (source, expected) in
+        [(r#"{"component":"kubelet"}"#, "kubelet"), (r#"{"component":""}"#, "other"), ("{}", "other")]
+    {
+        let event = format!(
+            r#"{{"metadata":{{"name":"a","resourceVersion":"1"}},"source":{source},"reportingComponent":"other"}}"#
+        );
+        assert_eq!(weir_core::Object::parse(event.as_bytes(), &schema).unwrap().field(index), expected);
     }
 }
 
@@ -187,13 +199,13 @@ fn custom_resources_use_their_selectable_fields() {
         is_namespaced,
         json_paths: vec![".spec.color".into(), ".spec.size".into()],
     };
-    let namespaced = FieldTable::of(&resource, Some(&custom(true))).unwrap();
+    let namespaced = FieldTable::of(&resource, Some(&custom(true)));
     assert_eq!(
         resolve(&namespaced, "spec.size=5,metadata.namespace=a"),
         Ok(vec![term(FieldTarget::Namespace, false, "a"), term(FieldTarget::Field(1), false, "5")])
     );
     assert_eq!(resolve(&namespaced, ".spec.size=5"), Err("field label not supported: .spec.size".to_owned()));
-    let cluster = FieldTable::of(&resource, Some(&custom(false))).unwrap();
+    let cluster = FieldTable::of(&resource, Some(&custom(false)));
     assert_eq!(
         resolve(&cluster, "metadata.namespace="),
         Err("field label not supported: metadata.namespace".to_owned())

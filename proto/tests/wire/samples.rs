@@ -48,7 +48,7 @@ pub(crate) fn gauges() -> MirrorId {
 }
 
 pub(crate) fn spec_of(id: MirrorId, custom: Option<&CustomFields>) -> MirrorSpec {
-    let table = FieldTable::of(&id.resource, custom).unwrap();
+    let table = FieldTable::of(&id.resource, custom);
     MirrorSpec {
         kind: "Kind".into(),
         is_namespaced: custom.is_none_or(|custom| custom.is_namespaced),

@@ -5,17 +5,22 @@
 //! compare a larger collection, at a limited rate. That comparison lists the whole resource, so it can cost
 //! the apiserver more than the read itself would. weir remembers the result of a comparison, so the mirror
 //! can serve the later pages of the list that the comparison has proved.
+//!
+//! Any list of Events reads its whole scope from etcd, so theirs is compared up to a far larger size, and never widened.
 
 use std::sync::Arc;
 
+use futures_util::future::OptionFuture;
 use tokio::sync::OnceCell;
 use weir_core::Slot;
-use weir_core::interest::{Interest, MAX_COMPARED_COLLECTION, MAX_COMPARED_SCOPE, Scope};
+use weir_core::interest::{
+    Interest, MAX_COMPARED_COLLECTION, MAX_COMPARED_EVENTS, MAX_COMPARED_SCOPE, Scope,
+};
 
 use super::Fresh;
 use crate::mirror::Mirror;
 use crate::mirror::consistency::{self, UpstreamSample};
-use crate::mirror::epoch::Epoch;
+use crate::mirror::epoch::{Epoch, Match};
 use crate::mirror::feed::{Detail, Probe, ScopeContent};
 use crate::mirror::proofs::Proof;
 
@@ -48,15 +53,8 @@ impl<'a> Comparison<'a> {
     pub(super) async fn new(mirror: &'a Mirror, epoch: &'a Epoch, read: &'a Scope, is_lone: bool) -> Self {
         let name = read.name.clone().filter(|_| read.is_one_object(mirror.spec().is_namespaced));
         let part = Scope { namespace: read.namespace.clone(), name };
-        Self {
-            mirror,
-            epoch,
-            read,
-            part,
-            preferred: probe_scope(mirror, read).await,
-            is_lone,
-            probed: OnceCell::new(),
-        }
+        let preferred = if mirror.is_events() { part.clone() } else { probe_scope(mirror, read).await };
+        Self { mirror, epoch, read, part, preferred, is_lone, probed: OnceCell::new() }
     }
 
     pub(super) fn reads_one_name(&self) -> bool {
@@ -76,6 +74,11 @@ impl<'a> Comparison<'a> {
     }
 
     async fn choose_scope(&self) -> Option<ProbedScope> {
+        if self.mirror.is_events() {
+            count(self.mirror, &self.part, MAX_COMPARED_EVENTS).await?;
+            // A list that turned out to be too short would have to be repeated.
+            return Some(ProbedScope { scope: self.part.clone(), objects: None });
+        }
         let small = comparable(self.mirror, self.read, &self.preferred).await;
         if small.is_some() || !self.is_lone {
             return small;
@@ -103,15 +106,18 @@ impl<'a> Comparison<'a> {
         let matched = |content| Fresh { content, label, slot, proof: Some(Proof::Comparison) };
         let mut frontier = self.mirror.fanout().frontier();
         loop {
+            let turn = OptionFuture::from(self.mirror.is_events().then(|| self.epoch.comparing.lock())).await;
             match self.epoch.newest() {
                 Some(at) if at >= label => return Fresh::at(at),
-                Some(at) if self.epoch.has_matched(upstream, at) => return matched(at),
+                Some(at) if self.epoch.last_match(&self.part) == Some(Match { label, at }) => {
+                    return matched(at);
+                }
                 Some(at) => {
                     match consistency::count_differing(self.mirror, &part, slot, at, upstream).await {
                         Some(0) => {
                             // A single object is compared quickly, and would displace a list's result.
                             if !self.is_one_object() {
-                                self.epoch.record_match(upstream, &self.part, at);
+                                self.epoch.record_match(&self.part, Match { label, at });
                             }
                             return matched(at);
                         }
@@ -125,6 +131,7 @@ impl<'a> Comparison<'a> {
                 }
                 None => {}
             }
+            drop(turn);
             // The sender lives in the fan-out that the mirror holds, so the channel cannot close.
             let _ = frontier.changed().await;
         }

@@ -29,6 +29,8 @@ use crate::mirror::proofs::{Proof, ProofGuard};
 
 /// How long a tick's response may trail its event and still be credited with the proof.
 const TICK_RESPONSE_GRACE: Duration = Duration::from_millis(5);
+/// Events come in bursts, so another is expected for this long after one.
+const RECENT_EVENT: Duration = Duration::from_secs(2);
 /// A proof whose history cannot be verified is repeated once, since the feed may only have changed connections.
 const ATTEMPTS: usize = 2;
 
@@ -83,6 +85,12 @@ impl Driver<'_> {
         let comparison = self.comparison.as_ref();
         let is_behind = newest.is_some_and(|newest| newest < self.epoch.highest_proved());
         let lag = match self.mirror.fanout().activity() {
+            _ if self.mirror.is_events() => {
+                let lately = Instant::now().checked_sub(RECENT_EVENT);
+                Lag::NoBookmarks {
+                    expects_event: lately.is_some_and(|at| self.mirror.fanout().has_advanced_since(at)),
+                }
+            }
             _ if self.wanted.is_some() => Lag::Requested,
             Activity::Busy => Lag::Busy,
             Activity::Quiet if is_behind || comparison.is_some_and(Comparison::reads_one_name) => Lag::Behind,

@@ -16,6 +16,8 @@
 //!   `TICK_DELAY`.
 //! * A single object is compared at once, since that costs no more than a probe.
 //! * A read that names a revision above the frontier needs no probe. It starts a comparison and a catch-up.
+//! * Events get no bookmarks and no ticks. A read takes a probe and waits for the next Event in the cluster, which is a
+//!   fraction of a second where pods start. If none comes or is likely to, it takes a comparison, and gives up with that.
 //!
 //! Concurrent reads of a mirror share their requests, so they wait longer for one step before weir starts a
 //! costlier step. If ticks are on, the costlier steps start later still, so that the tick's event can arrive
@@ -39,6 +41,8 @@ const PACED_WAIT: Duration = Duration::from_millis(250);
 /// within the second that a kubelet waits for a config map.
 const MIN_SHARED_WAIT: Duration = Duration::from_millis(350);
 const MAX_SHARED_WAIT: Duration = Duration::from_millis(750);
+/// The wait for the next Event. It saves a comparison, which reads all Events of the namespace from etcd.
+const NEXT_EVENT_WAIT: Duration = Duration::from_millis(600);
 /// A proof that completes sooner needs no write.
 const TICK_DELAY: Duration = Duration::from_millis(10);
 
@@ -69,6 +73,11 @@ pub enum Lag {
     Behind,
     /// The read itself names a later revision.
     Requested,
+    /// The mirror holds Events, so no bookmark brings the revision.
+    NoBookmarks {
+        /// Whether an Event has been written so recently that another is likely.
+        expects_event: bool,
+    },
 }
 
 /// The inputs of a schedule.
@@ -130,6 +139,13 @@ impl Schedule {
             State::Failed => Some(Duration::ZERO),
             State::Planned | State::Started => None,
         };
+        if let Lag::NoBookmarks { expects_event } = lag {
+            return match step {
+                Step::Probe => Some(Duration::ZERO),
+                Step::Compare => after_probe(if expects_event { NEXT_EVENT_WAIT } else { QUIET_WAIT }),
+                Step::CatchUp | Step::Tick => None,
+            };
+        }
         // A second request would wait for etcd's next progress notification, so the likelier one goes alone.
         let compares_first = can_compare && (is_by_name || lag == Lag::Behind);
         let catches_up_first =
@@ -162,10 +178,16 @@ impl Schedule {
                 self.states[step as usize] = State::Started;
                 Action::Start(step)
             }
-            None if self.states == [State::Failed; 4] && self.situation.lag != Lag::Requested => {
-                Action::GiveUp
-            }
+            None if self.is_hopeless() => Action::GiveUp,
             next => Action::Wait(next.map(|(due, _)| due)),
+        }
+    }
+
+    fn is_hopeless(&self) -> bool {
+        match self.situation.lag {
+            Lag::Busy | Lag::Quiet | Lag::Behind => self.states == [State::Failed; 4],
+            Lag::Requested => false,
+            Lag::NoBookmarks { .. } => self.state(Step::Compare) == State::Failed,
         }
     }
 

@@ -61,6 +61,7 @@ impl Proxy {
             return status::error_response(&parts, &Status::bad_request("cannot parse the query"));
         }
         let is_watch = read.as_ref().is_ok_and(ReadRequest::is_watch);
+        let is_events = read.as_ref().is_ok_and(ReadRequest::is_for_events);
         let list = read.ok().filter(|_| permit.is_some() && !is_watch).map(|request| ListKey::of(&request));
         if is_watch {
             parts.extensions.insert(PassedWatch);
@@ -94,7 +95,8 @@ impl Proxy {
         let initial_events = permit.as_mut().and_then(FallbackPermit::take_initial_events);
         let body = match Framing::of(&parts).filter(|_| is_watch) {
             Some(framing) => {
-                let watch = UpstreamWatch::new(body, pass, framing, self.drain.deadline(), permit);
+                let mut watch = UpstreamWatch::new(body, pass, framing, self.drain.deadline(), permit);
+                watch.is_events = is_events;
                 match handover {
                     Some(handover) => handover.body(watch, initial_events),
                     None => watch.into_body(),

@@ -32,7 +32,7 @@ impl Proxy {
     /// 1. only a mirror can give its shard selector a meaning;
     /// 2. it resumes a watch whose earlier events may have been wrong, and its caller is known to be allowed;
     /// 3. it resumes a watch that upstream is known to refuse with 410; or
-    /// 4. the fallback limiter has no permit for it.
+    /// 4. the fallback limiter has no permit for it, which a read of Events does not need.
     pub(super) async fn fall_back(
         &self,
         context: RequestContext<'_>,
@@ -65,6 +65,7 @@ impl Proxy {
         let limiter = if is_known_caller { fallback } else { unaccepted };
         let permit = match admission {
             Admission::Free => None,
+            Admission::Limited(_) | Admission::PresumedLarge if context.request.is_for_events() => None,
             Admission::Limited(size) => Some(context.take_place(limiter, size, Alternative::None).await?),
             Admission::PresumedLarge => {
                 Some(context.take_place(limiter, ListSize::Large, Alternative::Review).await?)

@@ -6,7 +6,7 @@ mod memory;
 mod watches;
 
 use std::future::ready;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -22,6 +22,7 @@ use crate::auth::Permit;
 use crate::flow_control::Rejection;
 use crate::flow_control::fallback::{FallbackPermit, ListSize};
 use crate::freshness::scope::resolve_scope;
+use crate::mirror::pollers::PollerWait;
 use crate::mirror::proofs::{PROOF_TIMEOUT, Proof};
 use crate::mirror::segment_cache::MirrorSegments;
 use crate::mirror::{Mirror, UsageGuard};
@@ -46,6 +47,8 @@ pub(super) struct MirrorRead<'a> {
     pub(super) mirror: Arc<Mirror>,
     pub(super) in_use: UsageGuard,
     pub(super) format: ResponseFormat,
+    /// Set if the read is that of a poller of Events, and waits for a proof.
+    pub(super) wait: OnceLock<PollerWait>,
 }
 
 impl MirrorRead<'_> {

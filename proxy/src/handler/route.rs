@@ -12,6 +12,9 @@
 //! | in the mirror | [`Verdict::declined`] | the mirror cannot serve its revision exactly |
 //!
 //! [`Proxy::fall_back`] then passes it through.
+//!
+//! Reads of Events are a person's or a poller's, and no fleet of nodes depends on their mirror. So one that is passed goes
+//! upstream as it would without weir: at once, outside the fallback limiter, and without a review if no mirror is wanted.
 
 use std::sync::Arc;
 
@@ -19,7 +22,6 @@ use http::header::ACCEPT;
 use http::request::Parts;
 use weir_core::MirrorId;
 use weir_core::mirror::{Format, Health, Representation};
-use weir_core::policy::is_never_mirrored;
 
 use super::loading::is_loading;
 use super::verdict::Verdict;
@@ -52,16 +54,22 @@ impl Proxy {
 
     /// Fails if the policy excludes the resource.
     fn require_allowed(&self, request: &ReadRequest) -> Result<(), Pass> {
+        if request.is_for_events() && (request.kind() == ReadKind::Get || request.has_shard_selector()) {
+            return Err(Pass::NeverMirrored);
+        }
         if self.mirrors.allows(&request.resource) {
             return Ok(());
         }
-        Err(if is_never_mirrored(&request.resource.group_resource()) {
-            Pass::NeverMirrored
-        } else if self.mirrors.has_allowlist() {
-            Pass::NotNamed
-        } else {
-            Pass::ExcludedByDefault
-        })
+        Err(if self.mirrors.has_allowlist() { Pass::NotNamed } else { Pass::ExcludedByDefault })
+    }
+
+    /// Fails unless a mirror of Events is started that could serve the read, or their demand is sustained.
+    fn require_events_mirror(&self, context: RequestContext<'_>, id: Option<&MirrorId>) -> Result<(), Pass> {
+        let id = id
+            .filter(|id| context.request.can_select_in(id))
+            .ok_or_else(|| unserved_encoding(context.parts))?;
+        let is_wanted = self.mirrors.is_started(id) || self.mirrors.record_events_read(id);
+        if is_wanted { Ok(()) } else { Err(missing_form(id)) }
     }
 
     /// Fails if the resource is known to have no mirror. Upstream then authorizes the request itself, which
@@ -71,6 +79,9 @@ impl Proxy {
         self.require_allowed(request)?;
         let format = request.negotiate_or_guess(parts, self.mirrors.family(&request.resource));
         let id = format.filter(|_| !request.has_shard_selector()).map(|format| request.mirror_id(format));
+        if request.is_for_events() {
+            self.require_events_mirror(context, id.as_ref())?;
+        }
         match id.filter(|id| self.mirrors.is_refused(id)).and_then(|id| self.mirrors.refusal(&id)) {
             None | Some(Refusal::MemoryLimit) => Ok(()),
             Some(refusal) => Err(Pass::Refused(refusal)),
@@ -86,7 +97,7 @@ impl Proxy {
         let Some(MirrorChoice { id, format }) = request.choose_mirror(parts, family) else {
             return pass(unserved_encoding(parts));
         };
-        if !id.representation.has_fields() && request.selects_beyond_metadata() {
+        if !request.can_select_in(&id) {
             return pass(unserved_encoding(parts));
         }
         if !self.is_worth_a_mirror(context, &id) {
@@ -99,6 +110,9 @@ impl Proxy {
         let (mut states, in_use) = self.mirrors.acquire(&id).await;
         let mut state = states.borrow().clone();
         if is_loading(&state) {
+            if request.is_for_events() {
+                return pass(Pass::Loading);
+            }
             if let Some(permit) = Box::pin(self.wait_for_load(context, &id, &mut states)).await? {
                 return Ok(Route::Upstream(Verdict::admitted(Pass::Loading, permit)));
             }
@@ -159,7 +173,8 @@ impl Proxy {
         match request.kind() {
             ReadKind::Get => false,
             ReadKind::List | ReadKind::Watch if request.valid_options().is_none() => false,
-            ReadKind::List if request.query.has("continue") => true,
+            // The demand for Events has been counted before authorization.
+            ReadKind::List if request.query.has("continue") || request.is_for_events() => true,
             ReadKind::List
                 if !namespace.is_empty()
                     && request.query.get("resourceVersion").is_none_or(str::is_empty) =>

@@ -105,7 +105,7 @@ impl Proxy {
     /// Whether the lack of a mirror may mean that upstream does not serve the resource in this version.
     fn may_be_absent(&self, request: &ReadRequest) -> bool {
         let name = request.resource.group_resource().to_string();
-        self.mirrors.allows(&request.resource)
+        (self.mirrors.allows(&request.resource) && !request.is_for_events())
             || (self.resource_names.is_some() && !(self.options.is_universal_name)(&name))
     }
 
@@ -118,7 +118,7 @@ impl Proxy {
                 || Box::pin(self.check_forwarding(parts, &request.query, PassReason::Loading)).await.is_err())
     }
 
-    /// Whether a read is passed because its resource never has a mirror, so that its client cannot rely on weir's filter.
+    /// Whether a read is passed because no mirror ever filters its resource, so that its client cannot rely on weir's filter.
     pub(super) fn is_never_mirrored(
         &self,
         context: RequestContext<'_>,
@@ -129,7 +129,8 @@ impl Proxy {
         let choice = request.choose_mirror(parts, self.mirrors.family(&request.resource));
         reason == PassReason::NotMirrored
             && matches!(admission, Admission::Free)
-            && choice.is_none_or(|choice| self.mirrors.is_never_mirrored(&choice.id))
+            && (request.is_for_events()
+                || choice.is_none_or(|choice| self.mirrors.is_never_mirrored(&choice.id)))
     }
 
     /// The response to a read with a shard selector that no mirror serves. `None` if it is passed through.

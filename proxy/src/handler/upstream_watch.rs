@@ -1,7 +1,8 @@
 //! Relays an upstream watch, tracking only event boundaries.
 //!
 //! A drain ends the watch between two events, because a partial event or a broken stream makes the client
-//! relist.
+//! relist. A watch of Events does not end before a deletion either: that may share the revision of the last event, and
+//! the client's next watch would not get it.
 //!
 //! Upstream closes some watches at a compacted revision immediately and without an error, and clients retry
 //! them forever. If the mirror knows that the revision is old, weir adds the 410 event.
@@ -13,7 +14,7 @@ use http::response::Parts;
 use http::{StatusCode, header};
 use http_body::Body;
 use http_body_util::BodyExt;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use weir_core::Status;
 use weir_core::mirror::Format;
 use weir_upstream::BoxError;
@@ -26,6 +27,8 @@ use crate::response::body::{ProxyBody, Segments};
 
 /// A watch that ends this soon without an event was rejected: the shortest `timeoutSeconds` is 1.
 const SILENT_REJECTION_WINDOW: Duration = Duration::from_millis(900);
+/// A drain takes this pause for the end of a revision, whose deletions the apiserver sends within about 50 ms.
+const REVISION_PAUSE: Duration = Duration::from_millis(500);
 
 /// Tracks event boundaries in a watch stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,6 +52,8 @@ pub(super) struct UpstreamWatch<B> {
     body: B,
     framing: Framing,
     drain: DrainDeadline,
+    /// Whether several deletions can share a revision.
+    pub(super) is_events: bool,
     _permit: Option<FallbackPermit>,
     expired: Option<ExpiredEvent>,
 }
@@ -87,6 +92,15 @@ impl Framing {
             Self::Lines { is_at_boundary } => is_at_boundary,
             Self::Lengths { prefix_bytes, .. } => prefix_bytes == 0,
         }
+    }
+
+    /// Whether the event that begins with `data` is a deletion, or may still turn out to be one.
+    fn may_be_deletion(self, data: &[u8]) -> bool {
+        let (skipped, start): (usize, &[u8]) = match self {
+            Self::Lines { .. } => (0, br#"{"type":"DELETED""#),
+            Self::Lengths { .. } => (4, b"\x0a\x07DELETED"),
+        };
+        data.iter().skip(skipped).zip(start).all(|(byte, expected)| byte == expected)
     }
 
     fn advance(&mut self, mut data: &[u8]) {
@@ -137,7 +151,7 @@ where
         permit: Option<FallbackPermit>,
     ) -> Self {
         let expired = (pass == Pass::TooOld).then(|| ExpiredEvent::of(framing));
-        Self { body, framing, drain, _permit: permit, expired }
+        Self { body, framing, drain, is_events: false, _permit: permit, expired }
     }
 
     pub(super) fn format(&self) -> Format {
@@ -152,12 +166,12 @@ where
         loop {
             let is_at_boundary = self.framing.is_at_boundary();
             if is_at_boundary && self.drain.has_passed() {
-                return Ok(None);
+                return Ok(Box::pin(self.next_deletions()).await);
             }
             let frame = tokio::select! {
                 biased;
                 frame = self.body.frame() => frame,
-                () = self.drain.wait(), if is_at_boundary => return Ok(None),
+                () = self.drain.wait(), if is_at_boundary => return Ok(Box::pin(self.next_deletions()).await),
             };
             let Some(frame) = frame.transpose().map_err(Into::into)? else {
                 let expired = self.expired.take().filter(|expired| Instant::now() < expired.until);
@@ -169,6 +183,14 @@ where
                 return Ok(Some(data));
             }
         }
+    }
+
+    /// The next bytes of a watch that is drained, if they may belong to the revision of its last event.
+    async fn next_deletions(&mut self) -> Option<Bytes> {
+        let frame = self.is_events.then(|| timeout(REVISION_PAUSE, self.body.frame()))?.await.ok()??;
+        let data = frame.ok()?.into_data().ok().filter(|data| self.framing.may_be_deletion(data))?;
+        self.framing.advance(&data);
+        Some(data)
     }
 }
 
@@ -217,7 +239,29 @@ mod tests {
         let framing = Framing::Lines { is_at_boundary: true };
         let permit = FallbackLimiter::new(50).watch(None).ok();
         let mut watch = UpstreamWatch::new(body, Pass::Loading, framing, Drain::new().deadline(), permit);
-        tokio::time::timeout(Duration::from_secs(3_600), watch.next()).await.unwrap_err();
+        timeout(Duration::from_secs(3_600), watch.next()).await.unwrap_err();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_drain_ends_a_watch_of_events_only_after_its_deletions() {
+        const DELETED: &[u8] = b"{\"type\":\"DELETED\"}\n";
+        for (is_events, last, expected) in
+            [(true, &b"{\"type\":\"ADDED\"}\n"[..], 2), (true, DELETED, 3), (false, DELETED, 0)]
+        {
+            let frames =
+                [DELETED, DELETED, last].map(|data| Ok::<_, BoxError>(Frame::data(Bytes::from(data))));
+            let body =
+                StreamBody::new(futures_util::stream::iter(frames).chain(futures_util::stream::pending()));
+            let (drain, framing) = (Drain::new(), Framing::Lines { is_at_boundary: true });
+            let mut watch = UpstreamWatch::new(body, Pass::Loading, framing, drain.deadline(), None);
+            watch.is_events = is_events;
+            drain.begin(Duration::ZERO);
+            let mut relayed = 0;
+            while watch.next().await.unwrap().is_some() {
+                relayed += 1;
+            }
+            assert_eq!(relayed, expected);
+        }
     }
 
     /// The output of a watch at an old revision whose upstream sends `sent` and closes after `after`.

@@ -20,7 +20,7 @@ pub(crate) fn event(at: u64, padding: usize) -> InterestEvent {
     let json = format!(
         r#"{{"metadata":{{"name":"a","namespace":"ns","uid":"u","resourceVersion":"{at}"}},"x":"{padding}"}}"#
     );
-    let table = FieldTable::of(&GroupVersionResource::new("", "v1", "configmaps"), None).unwrap();
+    let table = FieldTable::of(&GroupVersionResource::new("", "v1", "configmaps"), None);
     let object = Object::parse(json.as_bytes(), &ObjectSchema::new(table).unwrap()).unwrap();
     InterestEvent { rv: rv(at), kind: EventKind::Modified, object: Arc::new(object) }
 }

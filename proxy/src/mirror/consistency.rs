@@ -166,6 +166,8 @@ impl<'a> ConsistencyChecker<'a> {
                 self.suspension.on_success();
                 Box::pin(self.check_defaults()).await;
             }
+            // etcd has compacted the position of a quiet mirror of Events, which lists again at its watch's renewal.
+            CheckResult::Unknown if self.mirror.is_events() => {}
             CheckResult::Unknown => {
                 let error = std::io::Error::other("the periodic check has no result");
                 Retried::Comparison.failed_with_delay(&self.mirror.spec().id, &error, RETRY_INTERVAL);

@@ -12,6 +12,10 @@
 //! A poller is told from a backup by two times: the same namespace was listed within `MAX_ROUND_DURATION`,
 //! and the previous list of any namespace within `MAX_LIST_INTERVAL`. For example, a script that lists the
 //! pods of 100 namespaces in turn, one each second, starts the mirror when it returns to the first namespace.
+//!
+//! Events have a rule of their own, because their first list is costly and their mirror can be larger than all others.
+//! A few runs of `kubectl describe` must not start it, nor one `kubectl get events --watch`. So it takes `EVENTS_READS`
+//! lists or watches within a minute.
 
 use std::hash::{BuildHasher, RandomState};
 use std::num::NonZeroUsize;
@@ -31,6 +35,9 @@ const MAX_LIST_INTERVAL: Duration = Duration::from_secs(60);
 /// a round of 3,000 namespaces.
 const MAX_ROUND_DURATION: Duration = Duration::from_secs(10 * 60);
 
+/// The reads of Events within `MAX_LIST_INTERVAL` that start a mirror.
+const EVENTS_READS: usize = 10;
+
 /// The maximum tracked resources, at about 200 bytes each and 1.2 KiB at most: several times as many as a
 /// cluster has. Beyond it, the least recently listed is evicted.
 const MAX_RESOURCES: NonZeroUsize = NonZeroUsize::new(4_096).expect("not zero");
@@ -45,6 +52,8 @@ pub(super) struct ListDemand {
     /// The last consistent list of each namespace, by a hash of the mirror and the namespace; and of any namespace, by a
     /// hash of the mirror.
     namespaces: Mutex<LruCache<u64, Instant>>,
+    /// The times of the latest reads of Events, oldest first.
+    events: Mutex<LruCache<MirrorId, [Option<Instant>; EVENTS_READS]>>,
     /// Each group is the readers of one mirror.
     fleets: Fleets,
     hasher: RandomState,
@@ -55,6 +64,7 @@ impl Default for ListDemand {
         Self {
             resources: Mutex::new(LruCache::sparse(MAX_RESOURCES)),
             namespaces: Mutex::new(LruCache::sparse(MAX_NAMESPACES)),
+            events: Mutex::new(LruCache::sparse(MAX_RESOURCES)),
             fleets: Fleets::default(),
             hasher: RandomState::new(),
         }
@@ -68,6 +78,15 @@ impl ListDemand {
             .lock()
             .put(id.clone(), Instant::now())
             .is_some_and(|at| at.elapsed() <= MAX_LIST_INTERVAL)
+    }
+
+    /// Records a list or watch of Events, and returns whether the demand for them is sustained.
+    pub(super) fn record_events_read(&self, id: &MirrorId) -> bool {
+        let mut events = self.events.lock();
+        let reads = events.get_or_insert_mut(id.clone(), Default::default);
+        reads[0] = Some(Instant::now());
+        reads.rotate_left(1);
+        reads[0].is_some_and(|oldest| oldest.elapsed() <= MAX_LIST_INTERVAL)
     }
 
     /// Records a consistent list of one namespace, and returns whether it is that of a poller or of a fleet.

@@ -1,21 +1,24 @@
 //! One history of a mirror. Revisions of different histories are not comparable, so a read takes the epoch once
 //! and learns and reads everything through it. After a restore the old epoch has no content.
 
+use std::num::NonZeroUsize;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use lru::LruCache;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use weir_core::interest::Scope;
 use weir_core::{History, ResourceVersion};
-use weir_shard_node::ScopeContent;
 
 use crate::shards::Shards;
 
 /// How long a read waits for the remaining replicas to reach a revision that a lost one had.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(1);
 const REPLICA_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The most namespaces whose last match is kept, at about 100 bytes each.
+const MAX_MATCHES: NonZeroUsize = NonZeroUsize::new(256).expect("not zero");
 
 /// The shards in one history, and the revisions that are known of it.
 #[derive(Debug)]
@@ -25,18 +28,20 @@ pub(crate) struct Epoch {
     /// Keeps reads from going back in time after a failover.
     highest_served: AtomicU64,
     highest_proved: AtomicU64,
-    last_match: Mutex<Option<Match>>,
+    /// The last match of each namespace, and of all namespaces.
+    matches: Mutex<LruCache<Option<Arc<str>>, Match>>,
+    /// Held during a large comparison, so that the other reads that shared its list find its match.
+    pub(crate) comparing: tokio::sync::Mutex<()>,
 }
 
-/// A comparison that has succeeded. It serves the reads that shared its list, and the later pages of their results.
-#[derive(Debug)]
-struct Match {
-    content: Weak<ScopeContent>,
-    namespace: Option<Arc<str>>,
+/// A comparison that has succeeded. It serves the reads that shared its list, the later pages of their results, and
+/// reads that are to be no older than those.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Match {
     /// The revision of upstream's list.
-    label: ResourceVersion,
+    pub(crate) label: ResourceVersion,
     /// The revision at which the mirror had the same objects.
-    at: ResourceVersion,
+    pub(crate) at: ResourceVersion,
 }
 
 impl Epoch {
@@ -47,7 +52,8 @@ impl Epoch {
             shards,
             highest_served: AtomicU64::new(0),
             highest_proved: AtomicU64::new(0),
-            last_match: Mutex::default(),
+            matches: Mutex::new(LruCache::sparse(MAX_MATCHES)),
+            comparing: tokio::sync::Mutex::default(),
         }
     }
 
@@ -77,51 +83,24 @@ impl Epoch {
         self.highest_proved.fetch_max(revision.get(), Ordering::AcqRel);
     }
 
-    /// Records that the mirror has exactly the objects of `content` in `scope`, a namespace or all, at `at`.
-    pub(crate) fn record_match(&self, content: &Arc<ScopeContent>, scope: &Scope, at: ResourceVersion) {
-        let namespace = scope.namespace.clone();
-        let label = content.revision();
-        *self.last_match.lock() = Some(Match { content: Arc::downgrade(content), namespace, label, at });
+    /// Records a match in `scope`, a namespace or all, unless a later one is known.
+    pub(crate) fn record_match(&self, scope: &Scope, new: Match) {
+        let mut matches = self.matches.lock();
+        let last = matches.get_or_insert_mut(scope.namespace.clone(), || new);
+        if last.label <= new.label {
+            *last = new;
+        }
     }
 
-    /// Whether the last recorded match is of `content` at `at`. Compares addresses, since equal content may be of
-    /// another scope.
-    pub(crate) fn has_matched(&self, content: &Arc<ScopeContent>, at: ResourceVersion) -> bool {
-        let last = self.last_match.lock();
-        last.as_ref().is_some_and(|last| last.content.as_ptr() == Arc::as_ptr(content) && last.at == at)
-    }
-
-    /// The revision at which the mirror had the objects that upstream had in `scope` at `label`, if the last match
-    /// tells and the mirror has not reached `label` itself.
-    pub(crate) fn matching_revision(&self, scope: &Scope, label: ResourceVersion) -> Option<ResourceVersion> {
-        let at = match &*self.last_match.lock() {
-            Some(last) if last.label == label && last.namespace == scope.namespace => last.at,
-            Some(_) | None => return None,
-        };
+    /// The last match of the scope's namespace, if the mirror can still be read there and has not reached its label.
+    pub(crate) fn last_match(&self, scope: &Scope) -> Option<Match> {
+        let last = *self.matches.lock().get(&scope.namespace)?;
         let window = self.shards.window()?;
-        ((window.floor..=window.frontier).contains(&at) && window.frontier < label).then_some(at)
+        (window.contains(last.at) && window.frontier < last.label).then_some(last)
     }
 
     /// The highest revision that upstream is known to have reached.
     pub(crate) fn highest_proved(&self) -> ResourceVersion {
         ResourceVersion::new(self.highest_proved.load(Ordering::Acquire))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_match_holds_for_one_response_at_one_revision() {
-        let epoch = Epoch::new(&Shards::new(Vec::new()), History::FIRST);
-        let [at, later, listed] = [1, 2, 3].map(ResourceVersion::new);
-        let empty = || Arc::new(ScopeContent::whole(listed, Vec::new()));
-        let content = empty();
-        assert!(!epoch.has_matched(&content, ResourceVersion::ZERO));
-        epoch.record_match(&content, &Scope::default(), at);
-        assert!(epoch.has_matched(&content, at) && !epoch.has_matched(&content, later));
-        drop(content);
-        assert!(!epoch.has_matched(&empty(), at), "an equal list of another namespace");
     }
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use futures_util::future::OptionFuture;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
+use tracing::{debug, info, warn};
 use weir_core::mirror::{Health, MirrorSpec, Representation};
 use weir_core::resource::Family;
 use weir_core::{SlotSet, WindowBounds};
@@ -51,7 +51,11 @@ impl Mirrors {
                 break;
             }
             let is_forbidden = error.is_forbidden();
-            if is_forbidden && !was_forbidden {
+            let is_optional = entry.id.resource.is_events() && !self.is_pinned(&entry.id);
+            if is_optional && (is_forbidden || error.refusal() == Refusal::ByNodes) {
+                // Withholding the permission is the way to keep Events from being mirrored.
+                debug!(resource = %entry.id, error = &error as &dyn std::error::Error, "not mirrored");
+            } else if is_forbidden && !was_forbidden {
                 warn_of_forbidden(&entry.id.group_resource(), &error);
             } else if is_first_failure {
                 let remedy = (error.refusal() == Refusal::ByNodes).then_some(

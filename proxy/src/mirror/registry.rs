@@ -16,7 +16,7 @@ use weir_daemon::Lifecycle;
 use weir_proto::session::UnmirroredReason;
 use weir_shard_node::{
     Assembly, DescribeError, DiscoveryError, FeedMetrics, LastContact, Running, StartupRetries, Supervised,
-    TickNamespace, UpstreamProbe, describe, mirrorable, version_to_load, warn_of_forbidden,
+    TickNamespace, UpstreamProbe, describe, version_to_load, warn_of_forbidden,
 };
 use weir_upstream::Upstream;
 
@@ -331,6 +331,11 @@ impl Mirrors {
         self.demand.record_namespace(id, namespace, client)
     }
 
+    /// Like [`Self::record_list`], for a list or watch of Events.
+    pub(crate) fn record_events_read(&self, id: &MirrorId) -> bool {
+        self.demand.record_events_read(id)
+    }
+
     /// Subscribes to a mirror's state. `None` if it has not been started.
     pub fn state(&self, id: &MirrorId) -> Option<watch::Receiver<MirrorState>> {
         self.running.get(id).map(|entry| entry.state.subscribe())
@@ -377,7 +382,7 @@ impl Mirrors {
     ) -> Result<(), StartError> {
         let mut retries = StartupRetries::default();
         let mut starting = Vec::new();
-        for named in mirrorable(named) {
+        for named in named {
             match retries.run(&named.resource, || self.discover(named, representation)).await {
                 Ok(id) => {
                     self.get_or_start_configured(&id);

@@ -34,9 +34,6 @@ pub enum DescribeError {
     /// An aggregated API server serves it, so its revisions are not upstream's.
     #[error("{0} is served by an aggregated API server")]
     Aggregated(GroupResource),
-    /// Its selectable fields cannot be derived from its objects.
-    #[error("{0} has selectable fields that cannot be derived from its objects")]
-    Fields(GroupResource),
     /// Its fields are too many or too deeply nested, or the encoding is not supported.
     #[error("cannot build a schema for {id}")]
     Schema {
@@ -183,8 +180,7 @@ pub(crate) async fn describe(connection: &Connection, id: &MirrorId) -> Result<M
         return Err(DescribeError::Aggregated(group_resource));
     }
     let custom = custom_fields(connection, resource, api_resource.namespaced).await?;
-    let table = FieldTable::of(resource, custom.as_ref())
-        .ok_or_else(|| DescribeError::Fields(group_resource.clone()))?;
+    let table = FieldTable::of(resource, custom.as_ref());
     let schema = ObjectSchema::of(table, id.representation);
     let schema = schema.map_err(|source| DescribeError::Schema { id: id.clone(), source })?;
     Ok(MirrorSpec {

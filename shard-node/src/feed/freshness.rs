@@ -46,6 +46,8 @@ pub(super) const CATCH_UP_TIMEOUT_SECONDS: u32 = 3;
 /// An instance that fails every probe for this long has lost etcd. Its open watches stay silent without
 /// ending.
 const FAILURE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The shortest time between two comparisons of the Events of a namespace, each of which reads all of them from etcd.
+const EVENTS_COMPARISON_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest `Retry-After` that is honored.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(30);
 
@@ -146,6 +148,11 @@ impl Prober {
     ) -> Result<ProbeResponse, WatchError> {
         loop {
             while let Some((topic, requests)) = self.take_due() {
+                if spec.id.resource.is_events()
+                    && matches!(topic, ProbeTopic::Scope(Scope { name: None, .. }, _))
+                {
+                    self.policy.postpone(&topic, Instant::now() + EVENTS_COMPARISON_INTERVAL);
+                }
                 let connection = connection.clone();
                 let spec = spec.clone();
                 let tick = self.tick.clone();

@@ -178,7 +178,7 @@ impl Gap {
     /// Watches until an event or a bookmark shows that no change up to the first list is still to come.
     async fn watch(
         &self,
-        connection: &Connection,
+        connection: &Arc<Connection>,
         spec: &Arc<MirrorSpec>,
         after: ResourceVersion,
     ) -> Result<Changes, ReadError> {

@@ -77,6 +77,8 @@ pub(crate) struct Reflector {
     is_relist_unusual: bool,
     /// The lowest revision below which a 410 has shown an instance to refuse watches, since the feed last advanced.
     expired_below: Option<ResourceVersion>,
+    /// False for Events, and once a watch has got its 410 from etcd, as with `--watch-cache=false`.
+    has_watch_cache: bool,
     next_warning: Instant,
     prober: Prober,
     /// The end of the `Retry-After` delay of each instance.
@@ -111,6 +113,7 @@ impl Reflector {
         feed.definition.enable_for(&spec);
         let plan = FeedPlan::new(upstream.instances().len(), first_instance);
         Self {
+            has_watch_cache: !spec.id.resource.is_events(),
             upstream,
             spec,
             feed,

@@ -37,6 +37,9 @@ pub(super) type LateList = InFlight<ListSummary>;
 pub(super) struct SideRequests {
     pub(super) context: FeedConnection,
     catch_up: Option<CatchUp>,
+    /// Where catch-ups start once etcd has compacted the position of a feed that gets no bookmarks. They no longer
+    /// advance it, but an event that they deliver still shows that the main watch has stopped.
+    catch_up_floor: ResourceVersion,
     backfill: Option<Backfill>,
     /// May have begun on the previous connection.
     pub(super) late_list: Option<LateList>,
@@ -74,8 +77,10 @@ struct CatchUp {
 pub(super) enum SideOutcome {
     /// The catch-up watch produced a statement.
     Statement(Statement<Change>),
-    /// The catch-up watch got 410.
+    /// The catch-up watch got 410 from a watch cache.
     Expired,
+    /// It got 410 from etcd. Without a watch cache, a healthy watch stands still for as long as nothing changes.
+    Compacted,
     /// A subscriber knows of a history that the feed has missed.
     NewHistory(History),
     /// A subscriber holds objects that another apiserver release serialized.
@@ -88,6 +93,7 @@ impl SideRequests {
         Self {
             context,
             catch_up: None,
+            catch_up_floor: ResourceVersion::ZERO,
             backfill: None,
             late_list: None,
             revision_check: None,
@@ -111,7 +117,7 @@ impl SideRequests {
             catch_up.target = catch_up.target.max(target);
             return;
         }
-        let watch = self.open_watch(after);
+        let watch = self.open_watch(after.max(self.catch_up_floor));
         self.catch_up = Some(CatchUp { watch, has_bookmark: false, target });
     }
 
@@ -139,12 +145,25 @@ impl SideRequests {
 
     /// Handles a statement of the catch-up watch, and starts another watch if its bookmark falls short.
     fn on_caught_up(&mut self, statement: &Statement<Change>) {
-        let Some(catch_up) = self.catch_up.as_mut().filter(|_| statement.events().is_empty()) else { return };
+        // The first deletion of Events makes an empty statement too.
+        let is_bookmark =
+            |catch_up: &&mut CatchUp| statement.events().is_empty() && !catch_up.watch.has_open_revision();
+        let Some(catch_up) = self.catch_up.as_mut().filter(is_bookmark) else { return };
         let had_bookmark = std::mem::replace(&mut catch_up.has_bookmark, true);
         let reached = statement.to();
         let target = catch_up.target;
         if !had_bookmark && reached < target {
             self.catch_up(reached, target);
+        }
+    }
+
+    fn on_catch_up_expired(&mut self, error: &ReadError) -> SideOutcome {
+        match (self.catch_up.take(), error) {
+            (Some(CatchUp { target, .. }), ReadError::Watch(error)) if error.is_from_etcd() => {
+                self.catch_up_floor = target;
+                SideOutcome::Compacted
+            }
+            _ => SideOutcome::Expired,
         }
     }
 
@@ -185,10 +204,7 @@ impl SideRequests {
                         return Ok(SideOutcome::Statement(statement));
                     }
                     Err(error) if error.is_connection_closed() || error.is_out_of_order() => return Err(error),
-                    Err(error) if error.is_expired() => {
-                        self.catch_up = None;
-                        return Ok(SideOutcome::Expired);
-                    }
+                    Err(error) if error.is_expired() => return Ok(self.on_catch_up_expired(&error)),
                     // The main watch will deliver what the catch-up watch did not.
                     Ok(None) | Err(_) => self.catch_up = None,
                 },
@@ -313,6 +329,10 @@ impl SideRequests {
 }
 
 impl SideWatch {
+    fn has_open_revision(&self) -> bool {
+        matches!(self, Self::Open(watch) if watch.inner.has_open_revision())
+    }
+
     /// The next statement; `None` at the end of the watch. Cancel safe.
     async fn next(&mut self) -> Result<Option<Statement<Change>>, ReadError> {
         loop {

@@ -2,10 +2,12 @@
 //! burst costs one step in every later stage.
 
 pub(super) mod decode;
+mod expiry;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::OptionFuture;
 use http_body_util::BodyExt;
 use weir_core::message::{Change, ChangeKind};
 use weir_core::mirror::{BookmarkTemplate, MirrorSpec};
@@ -13,11 +15,12 @@ use weir_core::object::ObjectError;
 use weir_core::object::watch_frame::WatchFrameError;
 use weir_core::object::watch_line::{WatchKind, WatchLineError};
 use weir_core::statement::{Event, MalformedStatement, SourceId, Statement};
-use weir_core::{Object, RequestTarget, ResourceVersion, table};
+use weir_core::{Object, RequestTarget, ResourceVersion, Status, table};
 use weir_proto::limits::MAX_OBJECT_BYTES;
 use weir_upstream::{Connection, Purpose, WatchBody};
 
 use self::decode::{EventBuffer, UnreadableEvent};
+use self::expiry::Expiry;
 use super::request::{self, RequestError};
 use super::ring::statement_of;
 use super::verify::UNUSED_NAME;
@@ -75,17 +78,19 @@ pub(crate) struct FeedWatch {
     source: SourceId,
     position: ResourceVersion,
     buffer: EventBuffer,
+    /// Only for Events. Any other kind has one event in a revision.
+    expiry: Option<Expiry>,
 }
 
 impl FeedWatch {
     /// Opens a watch after `after` that upstream ends after `timeout_seconds`.
     pub(crate) async fn open(
-        connection: &Connection,
+        connection: &Arc<Connection>,
         spec: &Arc<MirrorSpec>,
         after: ResourceVersion,
         timeout_seconds: u32,
     ) -> Result<Self, WatchError> {
-        let path = table::with_row_options(spec, watch_target(spec))
+        let path = table::with_row_options(spec, watch_target(spec, None))
             .with_param("resourceVersion", after)
             .with_param("timeoutSeconds", timeout_seconds)
             .to_string();
@@ -98,6 +103,7 @@ impl FeedWatch {
             source,
             position: after,
             buffer: EventBuffer::new(spec.id.representation.format()),
+            expiry: spec.id.resource.is_events().then(|| Expiry::new(connection.clone(), spec.clone())),
         })
     }
 
@@ -110,9 +116,22 @@ impl FeedWatch {
             if self.buffer.len() > MAX_EVENT_BYTES {
                 return Err(WatchError::LongEvent);
             }
-            let Some(data) = self.body.next().await.map_err(WatchError::Body)? else { return Ok(None) };
-            self.buffer.push(&data);
+            tokio::select! {
+                biased;
+                data = self.body.next() => match data.map_err(WatchError::Body)? {
+                    Some(data) => self.buffer.push(&data),
+                    None => return Ok(None),
+                },
+                Some(deletions) = OptionFuture::from(self.expiry.as_mut().map(Expiry::completed)) => {
+                    return self.advance(deletions?, None).map(Some);
+                }
+            }
         }
+    }
+
+    /// Whether events have arrived that wait for the rest of their revision.
+    pub(super) fn has_open_revision(&self) -> bool {
+        self.expiry.as_ref().and_then(Expiry::revision).is_some()
     }
 
     /// Whether the watch has ended only because upstream has not ended it at its timeout.
@@ -137,15 +156,31 @@ impl FeedWatch {
                 WatchKind::Error => return Err(events.status_error(object)),
             };
             // The whole statement would hide an event that comes after a later bookmark, or a second one of a revision.
-            let passed = bookmark.max(changes.last().map(Event::rv));
+            let passed = bookmark.max(changes.last().filter(|_| self.expiry.is_none()).map(Event::rv));
             if let Some(passed) = passed.filter(|passed| change.rv <= *passed) {
                 statement_of(self.source, passed, vec![change.clone()], None)?;
             }
             changes.push(change);
         }
+        if let Some(expiry) = &mut self.expiry {
+            changes = expiry.push(changes);
+            // A revision travels in one message between processes.
+            if expiry.bytes() > MAX_OBJECT_BYTES {
+                return Err(WatchError::LongEvent);
+            }
+            bookmark = expiry.revision().map(|open| open.previous().max(self.position)).or(bookmark);
+        }
+        self.advance(changes, bookmark).map(Some)
+    }
+
+    fn advance(
+        &mut self,
+        changes: Vec<Change>,
+        bookmark: Option<ResourceVersion>,
+    ) -> Result<Statement<Change>, WatchError> {
         let statement = statement_of(self.source, self.position, changes, bookmark)?;
         self.position = statement.to();
-        Ok(Some(statement))
+        Ok(statement)
     }
 
     fn change(&self, object: &[u8], kind: ChangeKind) -> Result<Change, WatchError> {
@@ -190,6 +225,11 @@ impl WatchError {
         }
     }
 
+    /// Whether the 410 comes from etcd, which shows that the kind has no watch cache.
+    pub(super) fn is_from_etcd(&self) -> bool {
+        matches!(self, Self::Ended { code: 410, message, .. } if *message == Status::watch_compacted().message)
+    }
+
     /// The oldest revision from which upstream still serves a watch, if its 410 names one, as in
     /// `too old resource version: 17771 (19151)`.
     pub(super) fn oldest_revision(&self) -> Option<ResourceVersion> {
@@ -199,9 +239,9 @@ impl WatchError {
     }
 }
 
-/// A watch of the whole resource, with bookmarks.
-fn watch_target(spec: &MirrorSpec) -> RequestTarget {
-    RequestTarget::collection(&spec.id.resource, None)
+/// A watch with bookmarks.
+fn watch_target(spec: &MirrorSpec, namespace: Option<&str>) -> RequestTarget {
+    RequestTarget::collection(&spec.id.resource, namespace)
         .with_param("watch", true)
         .with_param("allowWatchBookmarks", true)
 }
@@ -221,7 +261,8 @@ pub(super) async fn end_bookmark_object(
     connection: &Connection,
     spec: &MirrorSpec,
 ) -> Result<Option<Vec<u8>>, RequestError> {
-    let path = watch_target(spec)
+    // Without a watch cache, a name alone would make upstream read the objects of all namespaces.
+    let path = watch_target(spec, spec.is_namespaced.then_some(UNUSED_NAME))
         .with_param("sendInitialEvents", true)
         .with_param("resourceVersionMatch", "NotOlderThan")
         .with_name_selector(UNUSED_NAME)

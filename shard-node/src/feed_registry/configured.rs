@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use tracing::warn;
-use weir_core::policy::{self, NamedResource};
+use weir_core::policy::NamedResource;
 use weir_core::{GroupResource, GroupVersionResource};
 use weir_daemon::Retried;
 use weir_upstream::Upstream;
@@ -71,16 +71,6 @@ pub async fn version_to_load(
         None if group.is_empty() => Ok(GroupVersionResource::new("", "v1", resource)),
         None => starting::preferred_version(upstream, &named.resource).await,
     }
-}
-
-/// The resources that a mirror can hold. Warns about each of the others.
-pub fn mirrorable(named: &[NamedResource]) -> Vec<&NamedResource> {
-    let (mirrorable, others): (Vec<_>, Vec<_>) =
-        named.iter().partition(|named| !policy::is_never_mirrored(&named.resource));
-    for NamedResource { resource, .. } in others {
-        warn!(%resource, "not mirrored: weir cannot serve events exactly, so their reads are passed through");
-    }
-    mirrorable
 }
 
 /// Logs that weir lacks a permission for a resource, with the remedy.

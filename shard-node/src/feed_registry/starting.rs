@@ -137,7 +137,7 @@ impl DiscoveryError {
             DescribeError::NoWatch(_) => UnmirroredReason::NotWatchable,
             DescribeError::Aggregated(_) => UnmirroredReason::Aggregated,
             DescribeError::Schema { source: SchemaError::NoProtobuf, .. } => UnmirroredReason::NotEncoded,
-            DescribeError::Fields(_) | DescribeError::Schema { .. } => UnmirroredReason::Unselectable,
+            DescribeError::Schema { .. } => UnmirroredReason::Unselectable,
         })
     }
 

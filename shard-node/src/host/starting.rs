@@ -39,14 +39,10 @@ impl Host {
             // The lifecycle notices if this task exits before shutdown.
             let _ = stop.run_until_cancelled(nodes.run()).await;
         });
-        let mut loads: Vec<_> = configured::mirrorable(&self.policy.named)
-            .into_iter()
-            .map(|named| self.load(named, Representation::JSON))
-            .collect();
-        for Preload { named, representation } in &self.policy.preloads {
-            let mirrorable = configured::mirrorable(std::slice::from_ref(named));
-            loads.extend(mirrorable.into_iter().map(|named| self.load(named, *representation)));
-        }
+        let named = self.policy.named.iter().map(|named| self.load(named, Representation::JSON));
+        let preloads = self.policy.preloads.iter();
+        let loads =
+            named.chain(preloads.map(|Preload { named, representation }| self.load(named, *representation)));
         tokio::join!(join_all(loads), self.start_warm());
     }
 

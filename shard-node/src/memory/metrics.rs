@@ -67,7 +67,9 @@ impl MemoryMetrics {
             ReclaimStep::IdleMirrors => &self.idle_mirrors,
             ReclaimStep::YoungWindows => &self.young_windows,
             ReclaimStep::RelistingMirrors => &self.reloaded,
-            ReclaimStep::LoadingMirrors | ReclaimStep::LoadedMirrors => &self.abandoned,
+            ReclaimStep::EventMirrors | ReclaimStep::LoadingMirrors | ReclaimStep::LoadedMirrors => {
+                &self.abandoned
+            }
         };
         counter.inc();
     }

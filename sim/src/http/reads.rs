@@ -15,7 +15,6 @@ use super::request::ResourceRequest;
 use super::response::Reply;
 use super::route::PathForm;
 use crate::fault::Effect;
-use crate::fields;
 use crate::object::StoreKey;
 use crate::read::{AnyState, ListQuery, ListVersion};
 use crate::selection::Selection;
@@ -219,11 +218,5 @@ fn check_fields(request: &ResourceRequest, selector: &FieldSelector) -> Result<(
         is_namespaced: info.is_namespaced(),
         json_paths: info.selectable.iter().map(|path| format!(".{path}")).collect(),
     });
-    match FieldTable::of(&info.gvr, custom.as_ref()) {
-        Some(table) => table.resolve(selector).map(|_| ()).map_err(Status::from),
-        None => match selector.requirements().iter().find(|term| !fields::is_event_field(&term.label)) {
-            Some(term) => Err(Status::bad_request(format!("field label not supported: {}", term.label))),
-            None => Ok(()),
-        },
-    }
+    FieldTable::of(&info.gvr, custom.as_ref()).resolve(selector).map(drop).map_err(Status::from)
 }

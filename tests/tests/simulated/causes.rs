@@ -26,7 +26,7 @@ async fn the_request_itself_is_the_cause() {
     let admin = &world.client;
     let tables = admin.with_header("accept", "application/json;as=Table;g=meta.k8s.io;v=v1beta1");
     for (client, path, cause) in [
-        (admin, "/api/v1/events", Pass::NeverMirrored),
+        (admin, "/api/v1/namespaces/team-0/events/a", Pass::NeverMirrored),
         (admin, "/api/v1/services", Pass::NotNamed),
         (admin, "/api/v1/pods?later=1", Pass::UnknownParameter),
         (admin, "/api/v1/nodes/node-0", Pass::ConsistentGet),

@@ -108,7 +108,6 @@ async fn excluded_resources_are_not_mirrored_on_demand() {
     let world = World::with(114, |settings| settings.mirrors = Vec::new()).await;
     for path in [
         "/api/v1/secrets?resourceVersion=0",
-        "/api/v1/events?resourceVersion=0",
         "/apis/coordination.k8s.io/v1/leases?resourceVersion=0",
         "/api/v1/nonsense?resourceVersion=0",
         "/apis/nonsense.weir.test/v1/things?resourceVersion=0",

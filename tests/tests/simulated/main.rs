@@ -19,6 +19,7 @@ mod definitions;
 mod direct_reads;
 mod early_bookmarks;
 mod encodings;
+mod events;
 mod fallback;
 mod fault_plans;
 mod faults;

@@ -165,9 +165,10 @@ async fn preloaded_secrets_and_the_mirrors_of_a_sibling_serve_their_first_read()
     })
     .await;
     Box::pin(world.mirrors.load_preloads()).await.unwrap();
-    let [pods, unknown, events] = ["pods", "unknowns", "events"].map(|name| MirrorId::json("", "v1", name));
-    world.mirrors.load_on_demand(&[pods, unknown, events.clone()]).await;
-    assert!(world.mirrors.state(&events).is_none());
+    let [pods, unknown] = ["pods", "unknowns"].map(|name| MirrorId::json("", "v1", name));
+    let leases = MirrorId::json("coordination.k8s.io", "v1", "leases");
+    world.mirrors.load_on_demand(&[pods, unknown, leases.clone()]).await;
+    assert!(world.mirrors.state(&leases).is_none());
     let mark = world.mark();
     for resource in ["secrets", "pods"] {
         world.client.get(&format!("/api/v1/{resource}?resourceVersion=0")).await.assert_mirrored();

@@ -2,7 +2,7 @@
 
 use http::Request;
 use weir_core::GroupResource;
-use weir_core::policy::{MirrorPolicy, is_never_mirrored};
+use weir_core::policy::MirrorPolicy;
 use weir_proxy::{MAX_DIRECT_OBJECTS, Pass, PassReason, ReadRequest, Target};
 
 /// The verbs of reads.
@@ -94,7 +94,7 @@ impl Event {
 
 /// `reason` is the one for which a running mirror would pass the read through.
 fn route(read: &ReadRequest, resource: &GroupResource, reason: Option<PassReason>) -> Outcome {
-    if is_never_mirrored(resource) || cannot_be_watched(resource) {
+    if resource.is_events() || cannot_be_watched(resource) {
         return Outcome::Passed(PassReason::NotMirrored);
     }
     match (reason, MirrorPolicy::default().allows(&read.resource)) {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use weir_core::GroupResource;
 use weir_core::mirror::Representation;
-use weir_core::policy::{self, NamedResource};
+use weir_core::policy::NamedResource;
 use weir_shard_node::{DiscoveryError, describe, version_to_load};
 use weir_upstream::Upstream;
 
@@ -42,7 +42,6 @@ pub(super) async fn check(
             }
         }
     }
-    mirrored.retain(|resource| !policy::is_never_mirrored(resource));
     if serves_clients {
         checks.extend(check_audit(&mut resolver, &listen.audit, &mirrored).await);
     }
@@ -54,9 +53,6 @@ pub(super) async fn check(
 async fn check_mirror(upstream: &Upstream, named: &NamedResource) -> Check {
     let check = Check::new(format!("{} can be mirrored", named.resource));
     let problem = format!("{} cannot be mirrored", named.resource);
-    if policy::is_never_mirrored(&named.resource) {
-        return check.warn(problem, "weir cannot serve events exactly").with_remedy(REMOVE);
-    }
     let discovery = async {
         let resource = version_to_load(upstream, named).await?;
         let version = resource.version.clone();

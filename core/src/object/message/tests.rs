@@ -9,7 +9,7 @@ use crate::resource_version::ResourceVersion;
 
 fn schema(group: &str, resource: &str, representation: Representation) -> ObjectSchema {
     let resource = GroupVersionResource::new(group, "v1", resource);
-    ObjectSchema::of(crate::selector::FieldTable::of(&resource, None).unwrap(), representation).unwrap()
+    ObjectSchema::of(crate::selector::FieldTable::of(&resource, None), representation).unwrap()
 }
 
 fn map_entry(key: &str, value: &str) -> Message {

@@ -28,10 +28,8 @@ pub(crate) fn find(group: &str, resource: &str) -> Option<&'static BuiltIn> {
     BUILT_IN.iter().find(|entry| entry.group == group && entry.resource == resource)
 }
 
-/// Whether a field of the resource has no single path. An Event's `source` comes from one of two fields.
-pub(crate) fn has_computed_field(group: &str, resource: &str) -> bool {
-    resource == "events" && matches!(group, "" | "events.k8s.io")
-}
+/// The only field without a single path: an Event that has no `source` is selected by its `reportingComponent`.
+pub(super) const FALLBACK: (&str, &str) = ("source", "reportingComponent");
 
 const fn text(label: &'static str, path: &'static [&'static str], numbers: &'static [u32]) -> BuiltInField {
     BuiltInField { label, path: Some(path), numbers, value: FieldValue::Written }
@@ -103,6 +101,43 @@ const BUILT_IN: &[BuiltIn] = &[
         resource: "replicationcontrollers",
         has_namespace: true,
         fields: &[text("status.replicas", &["status", "replicas"], &[3, 1])],
+        error_style: LabelErrorStyle::Plain,
+    },
+    BuiltIn {
+        group: "",
+        resource: "events",
+        has_namespace: true,
+        fields: &[
+            text("involvedObject.kind", &["involvedObject", "kind"], &[2, 1]),
+            text("involvedObject.namespace", &["involvedObject", "namespace"], &[2, 2]),
+            text("involvedObject.name", &["involvedObject", "name"], &[2, 3]),
+            text("involvedObject.uid", &["involvedObject", "uid"], &[2, 4]),
+            text("involvedObject.apiVersion", &["involvedObject", "apiVersion"], &[2, 5]),
+            text("involvedObject.resourceVersion", &["involvedObject", "resourceVersion"], &[2, 6]),
+            text("involvedObject.fieldPath", &["involvedObject", "fieldPath"], &[2, 7]),
+            text("reason", &["reason"], &[3]),
+            text("type", &["type"], &[9]),
+            text("source", &["source", "component"], &[5, 1]),
+            text("reportingComponent", &["reportingComponent"], &[14]),
+        ],
+        error_style: LabelErrorStyle::Plain,
+    },
+    BuiltIn {
+        group: "events.k8s.io",
+        resource: "events",
+        has_namespace: true,
+        fields: &[
+            text("regarding.kind", &["regarding", "kind"], &[8, 1]),
+            text("regarding.namespace", &["regarding", "namespace"], &[8, 2]),
+            text("regarding.name", &["regarding", "name"], &[8, 3]),
+            text("regarding.uid", &["regarding", "uid"], &[8, 4]),
+            text("regarding.apiVersion", &["regarding", "apiVersion"], &[8, 5]),
+            text("regarding.resourceVersion", &["regarding", "resourceVersion"], &[8, 6]),
+            text("regarding.fieldPath", &["regarding", "fieldPath"], &[8, 7]),
+            text("reason", &["reason"], &[7]),
+            text("type", &["type"], &[11]),
+            text("reportingController", &["reportingController"], &[4]),
+        ],
         error_style: LabelErrorStyle::Plain,
     },
     BuiltIn {

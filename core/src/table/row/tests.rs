@@ -14,8 +14,7 @@ const METADATA: &str = r#"{"name":"web","namespace":"n","uid":"u","resourceVersi
 
 fn pods() -> MirrorSpec {
     let id = MirrorId::table(&GroupVersionResource::new("", "v1", "pods"));
-    let schema =
-        Arc::new(ObjectSchema::of(FieldTable::of(&id.resource, None).unwrap(), id.representation).unwrap());
+    let schema = Arc::new(ObjectSchema::of(FieldTable::of(&id.resource, None), id.representation).unwrap());
     MirrorSpec { id, kind: "Table".into(), is_namespaced: true, form: JsonForm::BuiltIn, schema }
 }
 

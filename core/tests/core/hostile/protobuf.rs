@@ -10,7 +10,7 @@ use weir_core::selector::FieldTable;
 use weir_core::{GroupVersionResource, ResourceVersion};
 
 static PODS: LazyLock<ObjectSchema> = LazyLock::new(|| {
-    let pods = FieldTable::of(&GroupVersionResource::new("", "v1", "pods"), None).expect("pods have a table");
+    let pods = FieldTable::of(&GroupVersionResource::new("", "v1", "pods"), None);
     ObjectSchema::of(pods, Representation::PROTOBUF).expect("pods have protobuf")
 });
 

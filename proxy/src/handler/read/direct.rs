@@ -20,6 +20,9 @@
 //!   rate, but must leave half of the burst to other users.
 //! * It is a watch, and the direct read of its initial events has failed, for example because the caller may
 //!   watch but not list.
+//!
+//! A read of Events is as large as its namespace, which upstream reads from etcd whatever the selector. A large one waits
+//! only if its user polls; see [`pollers`](crate::mirror::pollers).
 
 use std::hash::BuildHasher;
 use std::sync::Arc;
@@ -33,7 +36,6 @@ use weir_core::options::{Freshness, ListAt, ListIntent};
 use super::MirrorRead;
 use crate::flow_control::User;
 use crate::flow_control::fallback::FallbackPermit;
-use crate::freshness::compared_state;
 use crate::freshness::scope::ReadScope;
 use crate::handler::list::{exact_revision, indexed_term};
 use crate::handler::options::MAX_DIRECT_OBJECTS;
@@ -60,10 +62,14 @@ impl MirrorRead<'_> {
         if self.mirror.fleets().record(reader, Instant::now()) || !budget.has_room(user, Instant::now()) {
             return None;
         }
-        let scanned = Box::pin(self.scanned_if_small(scope, list, self.mirror.newest()?)).await?;
+        let at = self.mirror.newest()?;
+        let scanned = match self.mirror.is_events() {
+            true => Box::pin(self.scanned_unless_polled(scope, user, at)).await?,
+            false => Box::pin(self.scanned_if_small(scope, list, at)).await?,
+        };
         let verb = if self.context.request.is_watch() { "watch" } else { "list" };
         let permit = budget.admit(user, verb, scanned, Instant::now())?;
-        if matches!(list.at, ListAt::Continue(_)) {
+        if matches!(list.at, ListAt::Continue(_)) && !self.mirror.is_events() {
             self.catch_up_if_long(scope);
         }
         Some(permit)
@@ -86,13 +92,16 @@ impl MirrorRead<'_> {
 
     fn needs_proof(&self, scope: &ReadScope, at: &ListAt) -> bool {
         let is_ahead = |wanted| self.mirror.newest() < Some(wanted);
-        let is_compared = |wanted| compared_state(&self.mirror, &scope.interest.scope, wanted).is_some();
+        let compared = || Some(self.mirror.epoch()?.last_match(&scope.interest.scope)?.label);
         match at {
             ListAt::Latest(Freshness::Any) => false,
             ListAt::Latest(Freshness::Consistent) => true,
-            ListAt::Latest(Freshness::NotOlderThan(wanted)) | ListAt::Stored(wanted) => is_ahead(*wanted),
+            ListAt::Latest(Freshness::NotOlderThan(wanted)) => {
+                is_ahead(*wanted) && compared() < Some(*wanted)
+            }
+            ListAt::Stored(wanted) => is_ahead(*wanted),
             ListAt::Exact(_) | ListAt::Continue(_) => {
-                exact_revision(at).is_none_or(|wanted| is_ahead(wanted) && !is_compared(wanted))
+                exact_revision(at).is_none_or(|wanted| is_ahead(wanted) && compared() != Some(wanted))
             }
         }
     }
@@ -106,6 +115,30 @@ impl MirrorRead<'_> {
             Some(name) => User::named(if name.starts_with(KUBELET) { KUBELET } else { name }),
             None => User::named(&format!("\0{}", program())),
         }
+    }
+
+    /// The number of Events that upstream scans for a read. `None` if they are many, and the user polls them.
+    async fn scanned_unless_polled(
+        &self,
+        scope: &ReadScope,
+        user: User,
+        at: ResourceVersion,
+    ) -> Option<usize> {
+        if scope.interest.scope.is_one_object(self.mirror.spec().is_namespaced) {
+            return Some(1);
+        }
+        let everything = Arc::new(Interest::all_of(Scope { namespace: scope.namespace.clone(), name: None }));
+        let count =
+            async |max| Some(self.mirror.shards().count_from(&everything, at, None, max).await.ok()?.objects);
+        let few = count(MAX_DIRECT_OBJECTS + 1).await?;
+        if few <= MAX_DIRECT_OBJECTS {
+            return Some(few);
+        }
+        let Some(wait) = self.mirror.pollers().record(HASHER.hash_one((user, &scope.namespace))) else {
+            return count(usize::MAX).await;
+        };
+        self.wait.get_or_init(|| wait);
+        None
     }
 
     /// The number of objects that upstream scans for a list. `None` unless its result is small.

@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 use weir_core::interest::{Interest, Scope};
 use weir_core::message::ObjectCount;
 use weir_core::mirror::Representation;
-use weir_core::options::{Freshness, ListAt, ListIntent, ListOptions, ListScope};
+use weir_core::options::{Freshness, ListAt, ListIntent, ListOptions, ListScope, PageLimit};
 use weir_core::{RequestTarget, Status};
 
 use super::MirrorRead;
@@ -35,7 +35,11 @@ impl MirrorRead<'_> {
     /// Serves a list. If the proof times out and the fallback limiter is full, retries the mirror for 3 s.
     pub(super) async fn list(&self, scope: &ReadScope, options: &ListOptions) -> Result<Verdict, Status> {
         let request = self.context.request;
-        let intent = options.list_intent(scope.list_scope)?;
+        let mut intent = options.list_intent(scope.list_scope)?;
+        if self.mirror.is_events() {
+            // Only a watch cache ignores the limit at `resourceVersion=0`.
+            intent.limit = PageLimit::new(options.limit);
+        }
         if let Some(permit) = self.direct_permit(scope, &intent).await {
             return Ok(Verdict::direct(permit));
         }
@@ -56,7 +60,7 @@ impl MirrorRead<'_> {
             return Err(if reason == PassReason::TooOld { request.too_old() } else { freshness::unproved() });
         }
         let size = self.estimate_size(scope, &intent).await;
-        if reason != PassReason::Freshness {
+        if reason != PassReason::Freshness || self.mirror.is_events() {
             return Ok(Verdict::declined(pass, request, size));
         }
         let rejection = match self.upstream_list_permit(size) {

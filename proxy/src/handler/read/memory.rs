@@ -21,20 +21,23 @@ impl MirrorRead<'_> {
     pub(super) async fn pass_without_memory(&self, scope: &ReadScope) -> Result<Verdict, Status> {
         loop {
             self.context.guard.until_reserving().await;
-            let permit = Box::pin(self.permit_after_grace(scope)).await;
+            let verdict = Box::pin(self.pass_after_grace(scope)).await;
             if self.context.guard.is_reserving() {
-                return Ok(Verdict::admitted(Pass::NoListMemory, permit?));
+                return Ok(verdict?);
             }
         }
     }
 
-    async fn permit_after_grace(&self, scope: &ReadScope) -> Result<FallbackPermit, Rejection> {
+    async fn pass_after_grace(&self, scope: &ReadScope) -> Result<Verdict, Rejection> {
         let deadline = self.context.wait_deadline();
         sleep(self.proxy.options.grace).await;
+        if self.mirror.is_events() {
+            return Ok(Verdict::free(Pass::NoListMemory));
+        }
         if !self.proxy.needs_mirror(self.context).await
             && let Ok(permit) = self.queue_for_permit(scope).await
         {
-            return Ok(permit);
+            return Ok(Verdict::admitted(Pass::NoListMemory, permit));
         }
         sleep_until(deadline).await;
         Err(self.proxy.flow_control.fallback.reject_list())

@@ -38,12 +38,20 @@ impl MirrorRead<'_> {
     pub(super) async fn watch(&self, scope: &ReadScope, options: &ListOptions) -> Result<Verdict, Status> {
         let RequestContext { parts, request, guard, .. } = self.context;
         let interest = &scope.interest;
-        guard.register_interest(parts, &request.resource, interest)?;
+        match guard.register_interest(parts, &request.resource, interest) {
+            Err(_) if self.mirror.is_events() => return Ok(Verdict::free(Pass::TooManySelectors)),
+            registered => registered?,
+        }
         let request = WatchRequest { mirror: &self.mirror, interest, options, drain: &self.proxy.drain };
         let mut outcome = match self.start_directly(scope, &request).await {
             Some(outcome) => outcome,
             None => self.start(scope, &request).await?,
         };
+        if let WatchOutcome::Pass(pass) = outcome
+            && self.mirror.is_events()
+        {
+            return Ok(Verdict::free(self.with_missing_shard(pass)));
+        }
         if self.is_reloading(&outcome) {
             outcome = tokio::select! {
                 biased;
@@ -188,6 +196,7 @@ impl MirrorRead<'_> {
                     None => None,
                 }
             }
+            Err(_) if self.mirror.is_events() => return Ok(WatchOutcome::Pass(Pass::Freshness)),
             Err(rejection) => Some(rejection),
         };
         match (request.start(ProofFallback::None, transfer, self.context.guard).await?, rejection) {

@@ -33,7 +33,7 @@ fn rv(number: u64) -> ResourceVersion {
 impl TestMirror {
     async fn listed(at: u64) -> Self {
         let resource = GroupVersionResource::new("", "v1", "configmaps");
-        let schema = ObjectSchema::new(FieldTable::of(&resource, None).unwrap()).unwrap();
+        let schema = ObjectSchema::new(FieldTable::of(&resource, None)).unwrap();
         let node = Arc::new(ShardCell::new(SlotSet::of_shard(0, 1), WindowBounds::default()));
         let fanout = Arc::new(Fanout::new(Shards::local(vec![node.clone()]), None, MAX_EVENT_DELAY));
         let mut tasks = JoinSet::new();

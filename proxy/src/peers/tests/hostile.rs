@@ -39,7 +39,7 @@ pub(super) fn pods() -> MirrorId {
 }
 
 fn schema() -> ObjectSchema {
-    ObjectSchema::new(FieldTable::of(&pods().resource, None).unwrap()).unwrap()
+    ObjectSchema::new(FieldTable::of(&pods().resource, None)).unwrap()
 }
 
 fn number() -> MirrorNumber {

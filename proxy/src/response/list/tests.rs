@@ -15,7 +15,7 @@ const PROTOBUF: ResponseFormat =
 fn mirror() -> (MirrorSpec, MirrorFacts) {
     let id: MirrorId =
         GroupVersionResource::new("", "v1", "configmaps").mirrored_as(Representation::PROTOBUF);
-    let table = FieldTable::of(&id.resource, None).unwrap();
+    let table = FieldTable::of(&id.resource, None);
     let schema = Arc::new(ObjectSchema::of(table, id.representation).unwrap());
     let spec =
         MirrorSpec { id, kind: "ConfigMap".into(), is_namespaced: true, form: JsonForm::BuiltIn, schema };

@@ -65,7 +65,7 @@ impl Fixture {
 
     async fn paced(listed: u64, max_event_delay: Duration) -> Self {
         let id = MirrorId::json("", "v1", "configmaps");
-        let schema = ObjectSchema::new(FieldTable::of(&id.resource, None).unwrap()).unwrap();
+        let schema = ObjectSchema::new(FieldTable::of(&id.resource, None)).unwrap();
         let (kind, is_namespaced, form) = ("ConfigMap".into(), true, JsonForm::BuiltIn);
         let spec = MirrorSpec { id, kind, is_namespaced, form, schema: Arc::new(schema) };
         let node = Arc::new(ShardCell::new(SlotSet::of_shard(0, 1), WindowBounds::default()));

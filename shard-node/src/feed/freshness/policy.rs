@@ -69,6 +69,13 @@ impl ProbePolicy {
         load.not_before = now + load.rate.delay(now).unwrap_or_default();
     }
 
+    /// Keeps the next probe of a topic that has just been sent from being due before `until`.
+    pub(super) fn postpone(&mut self, topic: &ProbeTopic, until: Instant) {
+        if let Some(load) = self.0.get_mut(topic) {
+            load.not_before = load.not_before.max(until);
+        }
+    }
+
     /// Records a probe's response, with its `Retry-After` if it was rejected.
     pub(super) fn on_response(&mut self, topic: &ProbeTopic, retry_after: Option<Duration>, now: Instant) {
         let load = self.0.entry(topic.clone()).or_insert_with(|| Load::new(now));

@@ -15,7 +15,7 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderMap, Response};
 use hyper::body::Incoming;
 use weir_core::ResourceVersion;
-use weir_core::interest::{MAX_COMPARED_COLLECTION, MAX_COMPARED_SCOPE, Scope};
+use weir_core::interest::{MAX_COMPARED_COLLECTION, MAX_COMPARED_EVENTS, MAX_COMPARED_SCOPE, Scope};
 use weir_core::mirror::{Format, JsonForm, MirrorSpec};
 use weir_core::object::ObjectSchema;
 use weir_core::{Object, ObjectKey, RequestTarget, fnv1a64};
@@ -82,8 +82,11 @@ pub(crate) async fn fetch(
     detail: Detail,
     expected_objects: Option<usize>,
 ) -> Result<ScopeContent, RequestError> {
-    let may_be_shared = detail == Detail::Metadata && *scope == Scope::default();
-    let full_limit = if may_be_shared { MAX_COMPARED_COLLECTION } else { detail.max_objects() };
+    let full_limit = match detail {
+        Detail::Metadata if spec.id.resource.is_events() => MAX_COMPARED_EVENTS,
+        Detail::Metadata if *scope == Scope::default() => MAX_COMPARED_COLLECTION,
+        Detail::Metadata | Detail::Bytes => detail.max_objects(),
+    };
     let limit = expected_objects.map_or(full_limit, |objects| {
         (objects.min(full_limit) + LIMIT_MARGIN).next_multiple_of(LIMIT_MARGIN).min(full_limit)
     });
@@ -225,7 +228,7 @@ mod tests {
     use super::*;
 
     fn object(name: &str, uid: &str, rv: u64) -> Object {
-        let table = FieldTable::of(&GroupVersionResource::new("", "v1", "configmaps"), None).unwrap();
+        let table = FieldTable::of(&GroupVersionResource::new("", "v1", "configmaps"), None);
         let raw = format!(
             r#"{{"metadata":{{"name":"{name}","namespace":"n","uid":"{uid}","resourceVersion":"{rv}"}}}}"#
         );

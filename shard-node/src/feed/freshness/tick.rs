@@ -113,13 +113,18 @@ impl std::fmt::Display for TickNamespace {
 }
 
 impl Tick {
-    /// Creates the tick of a mirror; `None` for a cluster-scoped resource.
+    /// Creates the tick of a mirror; `None` for a cluster-scoped resource, and for Events, whose exporters would record
+    /// every tick.
     pub(crate) fn of(spec: &MirrorSpec, namespace: &TickNamespace, counters: &FeedCounters) -> Option<Self> {
         let object = RequestTarget::collection(&spec.id.resource, Some(&namespace.0)).with_segment(TICK_NAME);
         let schedule = Mutex::new(TickSchedule { next: Instant::now(), has_failed: false });
         // Use a fixed field manager, independent of the User-Agent.
         let path = object.with_param("fieldManager", "weir").to_string();
-        spec.is_namespaced.then(|| Self { path, counters: counters.clone(), schedule })
+        (spec.is_namespaced && !spec.id.resource.is_events()).then(|| Self {
+            path,
+            counters: counters.clone(),
+            schedule,
+        })
     }
 
     /// Whether no tick has failed recently.

@@ -7,7 +7,7 @@ use weir_daemon::Retried;
 use weir_daemon::backoff::Backoff;
 
 use super::FeedHandle;
-use crate::feed::consistency::{CachedComparison, Comparison};
+use crate::feed::consistency::{CachedComparison, CompareError, Comparison};
 use crate::feed::ring::Ring;
 
 /// A periodic comparison is reused for this multiple of its duration, so that any number of proxies keep
@@ -63,6 +63,8 @@ impl FeedHandle {
         let started = Instant::now();
         let comparison = match self.consistency.compare(&source, history, self.position()?).await {
             Ok(comparison) => comparison,
+            // A feed without bookmarks stays at a position that etcd compacts.
+            Err(CompareError::List(error)) if error.code() == Some(410) => return None,
             Err(error) => {
                 let error: &dyn std::error::Error = &error;
                 warn!(resource = %source.spec.id, error, "periodic comparison with upstream failed");

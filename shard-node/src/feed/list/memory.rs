@@ -7,30 +7,17 @@ use std::convert::Infallible;
 use std::future::pending;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use serde::Deserialize;
 use tracing::warn;
+use weir_core::Slot;
 use weir_core::mirror::MirrorSpec;
-use weir_core::{RequestTarget, Slot};
 use weir_upstream::Connection;
 
 use super::PAGE_SIZE;
-use crate::feed::request;
+use crate::feed::count::count;
 use crate::list_growth::LIST_GROWTH;
 
 /// The size from which a list is worth an estimate.
 const ESTIMATED_BYTES: usize = 4 << 20;
-const ACCEPT_METADATA_LIST: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
-
-#[derive(Deserialize)]
-struct FirstPage {
-    metadata: PageMetadata,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct PageMetadata {
-    remaining_item_count: Option<usize>,
-}
 
 /// The bytes received so far of the pages that a feed is reading.
 #[derive(Debug, Default)]
@@ -71,15 +58,8 @@ impl PageBytes {
         while self.listed_bytes.load(Ordering::Relaxed) < ESTIMATED_BYTES {
             LIST_GROWTH.notified().await;
         }
-        let path = RequestTarget::collection(&spec.id.resource, None).with_param("limit", 1).to_string();
-        let page = async {
-            let response = request::get_as(connection, &path, ACCEPT_METADATA_LIST).await?;
-            request::decode_json::<FirstPage>(&path, response).await
-        };
-        match page.await.map(|page| page.metadata.remaining_item_count) {
-            Ok(Some(remaining)) => {
-                self.collection_objects.store(remaining.saturating_add(1), Ordering::Relaxed);
-            }
+        match count(connection, spec, None).await {
+            Ok(Some(objects)) => self.collection_objects.store(objects, Ordering::Relaxed),
             Ok(None) => {}
             Err(error) => {
                 let error: &dyn std::error::Error = &error;

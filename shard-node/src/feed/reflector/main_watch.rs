@@ -50,7 +50,7 @@ impl Reflector {
         after: ResourceVersion,
     ) -> Result<AfterWatch, ReadError> {
         let spec = self.spec.clone();
-        let seconds = self.timeouts.watch_seconds(spec.form);
+        let seconds = self.timeouts.watch_seconds(spec.form, self.has_watch_cache);
         // Upstream's clock may be a little faster.
         let regular_end = Instant::now() + Duration::from_secs(seconds.saturating_sub(1).into());
         let opening = FeedWatch::open(connection, &spec, after, seconds);
@@ -118,7 +118,7 @@ impl Reflector {
                     if !main.stream.is_holding() {
                         return Ok(self.on_silence());
                     }
-                    // The watch is not silent: its events wait for their definition, which has a timeout of its own.
+                    // The watch is not silent: its events wait for their definition or their count.
                     main.silence = Silence::after(frontier);
                 }
             }
@@ -140,8 +140,12 @@ impl Reflector {
                 if let Some(newest) = statement.events().last() {
                     main.silence.on_catch_up_event(newest.rv, Instant::now());
                 }
-                self.on_statement(main, statement)?;
+                // One that starts beyond the feed's position only shows whether the main watch has stopped.
+                if statement.after() <= main.delivered.frontier() {
+                    self.on_statement(main, statement)?;
+                }
             }
+            SideOutcome::Compacted => self.has_watch_cache = false,
             SideOutcome::Expired => main.silence.on_catch_up_expired(Instant::now()),
             SideOutcome::NewHistory(history) => {
                 self.start_history(history);
@@ -239,6 +243,7 @@ impl Reflector {
             return Err(error.into());
         }
         self.is_relist_unusual |= error.requires_relist();
+        self.has_watch_cache &= !error.is_from_etcd();
         if error.is_expired() {
             // Most clients are beyond the feed's position, at the revision of a proof.
             let below = error.oldest_revision().unwrap_or(after.next());

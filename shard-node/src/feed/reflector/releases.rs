@@ -48,7 +48,7 @@ impl Reflector {
     /// mirror's.
     pub(super) async fn accepts_release(
         &mut self,
-        connection: &Connection,
+        connection: &Arc<Connection>,
         instance: InstanceIndex,
     ) -> Result<bool, ReadError> {
         self.learn_release(connection).await?;
@@ -62,7 +62,7 @@ impl Reflector {
     /// has changed and the watch must not start.
     pub(super) async fn prepare_release(
         &mut self,
-        connection: &Connection,
+        connection: &Arc<Connection>,
         instance: InstanceIndex,
         after: ResourceVersion,
     ) -> Result<bool, ReadError> {
@@ -109,7 +109,7 @@ impl Reflector {
     /// write is enough, and every cluster has one every few seconds.
     async fn relist_after(
         &mut self,
-        connection: &Connection,
+        connection: &Arc<Connection>,
         position: ResourceVersion,
     ) -> Result<(), ReadError> {
         info!(resource = %self.spec.id, %position, "relisting for another apiserver release");
@@ -134,7 +134,7 @@ impl Reflector {
 
 /// Fails unless an instance can serve a watch from a position.
 async fn try_watch(
-    connection: &Connection,
+    connection: &Arc<Connection>,
     spec: &Arc<MirrorSpec>,
     after: ResourceVersion,
 ) -> Result<(), WatchError> {

@@ -11,6 +11,10 @@ use crate::feed::idle::PAUSE_CHECKS;
 /// takes six more requests. Upstream ends the watch at once if the definition changes.
 const CUSTOM_WATCH_FACTOR: u64 = 3;
 
+/// Without a watch cache, a watch lasts this many times as long. It gets no bookmarks, so after a quiet watch etcd has
+/// compacted the feed's position, and the renewal costs a list.
+const UNCACHED_WATCH_FACTOR: u64 = 6;
+
 /// The timeouts of a feed's upstream requests.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReflectorTimeouts {
@@ -26,9 +30,13 @@ pub(crate) struct ReflectorTimeouts {
 
 impl ReflectorTimeouts {
     /// A random `timeoutSeconds` for a main watch.
-    pub(super) fn watch_seconds(&self, form: JsonForm) -> u32 {
+    pub(super) fn watch_seconds(&self, form: JsonForm, has_watch_cache: bool) -> u32 {
         let seconds = rand::random_range(self.watch_at_least.as_secs()..self.watch_at_most.as_secs());
-        let factor = if form == JsonForm::Custom { CUSTOM_WATCH_FACTOR } else { 1 };
+        let factor = match form {
+            _ if !has_watch_cache => UNCACHED_WATCH_FACTOR,
+            JsonForm::Custom => CUSTOM_WATCH_FACTOR,
+            JsonForm::BuiltIn => 1,
+        };
         u32::try_from(seconds.saturating_mul(factor)).unwrap_or(u32::MAX)
     }
 }

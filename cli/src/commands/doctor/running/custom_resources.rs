@@ -94,7 +94,8 @@ fn extra_resources(readable: &BTreeSet<String>) -> Vec<&str> {
     }
     let is_on_demand = |name: &&str| {
         let GroupResource { group, resource } = GroupResource::parse(name);
-        MirrorPolicy::default().allows(&GroupVersionResource::new(&group, "", &resource))
+        let resource = GroupVersionResource::new(&group, "", &resource);
+        MirrorPolicy::default().allows(&resource) && !resource.is_events()
     };
     readable
         .iter()

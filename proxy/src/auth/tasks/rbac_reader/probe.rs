@@ -10,7 +10,7 @@ use http::StatusCode;
 use serde::Deserialize;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
-use weir_core::ResourceVersion;
+use weir_core::{ResourceVersion, Status};
 use weir_daemon::Retried;
 use weir_upstream::Connection;
 
@@ -39,6 +39,8 @@ struct Versioned {
 #[derive(Deserialize)]
 struct Failure {
     code: u16,
+    #[serde(default)]
+    message: String,
 }
 
 /// The result of a catch-up.
@@ -145,8 +147,10 @@ async fn catch_up(
         let line = lines.next().await.ok()??;
         let Event { r#type, object } = serde_json::from_slice(&line).ok()?;
         if r#type == "ERROR" {
-            let Failure { code } = serde_json::from_str(object.get()).ok()?;
-            return (code == StatusCode::GONE.as_u16()).then_some(CaughtUp::Expired);
+            let Failure { code, message } = serde_json::from_str(object.get()).ok()?;
+            // A 410 from etcd shows that there is no watch cache, whose bookmarks the input's watch could have missed.
+            let is_from_etcd = message == Status::watch_compacted().message;
+            return (code == StatusCode::GONE.as_u16() && !is_from_etcd).then_some(CaughtUp::Expired);
         }
         let revision = revision_of(object.get().as_bytes()).ok()?;
         if r#type != "BOOKMARK" && revision <= to {

@@ -1,0 +1,222 @@
+//! Mirrors of Events: who is served, when a mirror starts, and what passed reads are spared.
+
+mod expiry;
+mod quiet;
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+use weir_core::{MirrorId, ResourceVersion};
+use weir_proxy::{Pass, Refusal};
+use weir_shard_node::MemoryHolder;
+use weir_sim::{Node, Op, PolicyRule, RequestFilter, Sim, User};
+
+use crate::client::{BufferedResponse, Protocol};
+use crate::world::{Settings, Topology, WEIR, World};
+
+const EVENTS: &str = "/api/v1/namespaces/team-0/events";
+/// More than upstream may read for a direct read of a poller.
+const MANY: usize = 300;
+
+fn report_to(sim: &Sim, job: usize) -> ResourceVersion {
+    // Many of these take several messages between processes.
+    let message = "x".repeat(4_000);
+    let object = json!({"name": format!("job{job}")});
+    let body = json!({"metadata": {"generateName": "job."}, "involvedObject": object, "message": message});
+    let body = Node::parse(body.to_string().as_bytes()).unwrap();
+    let resource = sim.resource("events").unwrap();
+    sim.apply(Op::Create { resource, namespace: Some("team-0".to_owned()), body }).unwrap().object.rv()
+}
+
+fn report_many(sim: &Sim) {
+    for number in 0..MANY {
+        report_to(sim, number % 100);
+    }
+}
+
+fn of_job(job: usize) -> String {
+    format!("{EVENTS}?fieldSelector=involvedObject.name%3Djob{job}")
+}
+
+async fn start(seed: u64, topology: Topology, change: impl FnOnce(&mut Settings)) -> World {
+    let world = World::with(seed, |settings| {
+        (settings.mirrors, settings.topology, settings.before) = (vec!["events"], topology, report_many);
+        change(settings);
+    });
+    world.await
+}
+
+/// The lists of all Events in the namespace that weir has sent since `mark`.
+fn comparisons(world: &World, mark: usize) -> usize {
+    world.since(mark).iter().filter(|line| line.uri.contains(&format!("{EVENTS}?limit="))).count()
+}
+
+/// Lists one job's Events after another, at six a second, and returns the responses with their waits.
+async fn poll(world: &World, lists: usize) -> Vec<(BufferedResponse, Duration)> {
+    let list = async |job: usize| {
+        sleep(Duration::from_secs(job as u64) / 6).await;
+        let sent = Instant::now();
+        (world.client.get(&of_job(job)).await, sent.elapsed())
+    };
+    join_all((0..lists).map(list)).await
+}
+
+fn items(list: &BufferedResponse) -> usize {
+    list.json()["items"].as_array().unwrap().len()
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_sustained_demand_starts_a_mirror_and_lone_reads_need_no_review() {
+    let world = start(1301, Topology::OneProcess, |settings| settings.mirrors = Vec::new()).await;
+    let mark = world.mark();
+    let _watch = world.client.watch(&format!("{EVENTS}?watch=1")).await;
+    for _ in 0..20 {
+        assert_eq!(world.client.get(&of_job(1)).await.answered_by(), "passed; lone request");
+        sleep(Duration::from_secs(8)).await;
+    }
+    assert!(world.mirrors.state(&MirrorId::json("", "v1", "events")).is_none());
+    assert_eq!(world.reviews_since(mark), 0);
+    assert_eq!(items(&world.get_when_mirrored(&format!("{}&resourceVersion=0", of_job(1))).await), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn pollers_wait_for_the_next_event_and_a_person_does_not() {
+    for topology in Topology::BOTH {
+        let world = start(1302, topology, |_| {}).await;
+        let mark = world.mark();
+        let write = async {
+            for _ in 0..40 {
+                report_to(&world.sim, 100);
+                world.touch_node();
+                sleep(Duration::from_millis(200)).await;
+            }
+        };
+        let describe = async {
+            sleep(Duration::from_secs(2)).await;
+            world.client.with_header("user-agent", "kubectl").get(&of_job(1)).await
+        };
+        let ((), polled, described) = tokio::join!(write, poll(&world, 30), describe);
+        assert_eq!(described.answered_by(), "passed; freshness");
+        for (list, _) in &polled[2..] {
+            assert_eq!((list.answered_by(), items(list)), ("mirror; revision", 3));
+        }
+        assert_eq!(comparisons(&world, mark), 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_new_events_pollers_share_one_comparison_a_second() {
+    for topology in Topology::BOTH {
+        let world = start(1303, topology, |_| {}).await;
+        sleep(Duration::from_secs(5)).await;
+        let head = world.touch_node();
+        let mark = world.mark();
+        let polled = poll(&world, 60).await;
+        for (list, wait) in &polled[2..] {
+            assert_eq!((list.answered_by(), items(list)), ("mirror; comparison", 3));
+            assert!(*wait < Duration::from_millis(1_100), "{wait:?}");
+        }
+        assert!((9..=11).contains(&comparisons(&world, mark)), "{}", comparisons(&world, mark));
+
+        // The mirror has not reached the revision of those lists, yet serves the lists that follow them.
+        world.touch_node();
+        let mark = world.mark();
+        let next = format!("{}&resourceVersionMatch=NotOlderThan&resourceVersion={head}", of_job(7));
+        let list = world.client.get(&next).await;
+        assert_eq!((list.answered_by(), items(&list)), ("mirror", 3));
+        assert_eq!(list.json()["metadata"]["resourceVersion"], head.to_string());
+        assert_eq!(comparisons(&world, mark), 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_consistent_list_has_the_event_that_the_feed_has_yet_to_get() {
+    let world = start(1304, Topology::OneProcess, |settings| settings.direct_reads = 0).await;
+    (0..2).for_each(|instance| world.sim.instance(instance).mute(world.sim.resource("events").unwrap()));
+    report_to(&world.sim, 1);
+    assert_eq!(items(&world.client.get(&of_job(1)).await), 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn pages_and_errors_are_those_of_the_apiserver() {
+    let world = start(1305, Topology::OneProcess, |settings| settings.direct_reads = 0).await;
+    let head = report_to(&world.sim, 1);
+    world.wait_for_sync(&world.collection("events")).await;
+    let future = format!("resourceVersionMatch=NotOlderThan&resourceVersion={}", head.get() + 9);
+    for (query, is_mirrored) in [
+        ("resourceVersion=0&limit=2", true),
+        ("limit=2", true),
+        ("fieldSelector=note%3Dx", true),
+        (&future, false),
+    ] {
+        let path = format!("{EVENTS}?{query}");
+        let (ours, theirs) = (world.client.get(&path).await, world.upstream(0).get(&path).await);
+        assert_eq!((ours.code, ours.json()), (theirs.code, theirs.json()), "{query}");
+        assert_eq!(ours.is_mirrored(), is_mirrored, "{query}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn passed_reads_bypass_the_fallback_limiter() {
+    let world = start(1306, Topology::OneProcess, |settings| {
+        (settings.fallback_watches, settings.direct_reads) = (1, 0);
+    })
+    .await;
+    let events = world.sim.resource("events").unwrap();
+    for instance in (0..2).map(|index| world.sim.instance(index)) {
+        instance.throttle_only(RequestFilter::both("list", events), Some(4_000));
+    }
+    // Both are from below the mirror's floor.
+    let old = world.head().previous();
+    for query in ["watch=1", "resourceVersionMatch=Exact"] {
+        let path = format!("{EVENTS}?{query}&resourceVersion={old}");
+        let open = join_all((0..40).map(async |_| world.client.open(&path).await)).await;
+        assert!(open.iter().all(|response| response.code == 200), "{query}");
+    }
+    assert_eq!(world.passed_for(Pass::TooOld), 80);
+}
+
+#[tokio::test(start_paused = true)]
+async fn reads_are_passed_without_the_permission() {
+    for topology in Topology::BOTH {
+        let world = start(1307, topology, |settings| settings.mirrors = Vec::new()).await;
+        let weir = User::named("weir").with_rule(PolicyRule::new(&["list", "watch"], "", &["pods"]));
+        world.sim.with_users(|users| users.set(WEIR, weir));
+        for (list, wait) in poll(&world, 90).await {
+            assert_eq!((list.code, list.is_mirrored(), items(&list), wait.as_secs()), (200, false, 3, 0));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_mirror_of_events_is_given_up_first_however_many_read_it() {
+    let world = start(1308, Topology::OneProcess, |settings| settings.mirrors.push("pods")).await;
+    let _watch = world.client.watch(&format!("{EVENTS}?watch=1&resourceVersion=0")).await.assert_mirrored();
+    let used: usize = world.mirrors.cells().iter().map(|cell| cell.stats().accounted()).sum();
+    world.check_memory(used - 1, 400);
+    sleep(Duration::from_secs(1)).await;
+    for _ in 0..3 {
+        assert_eq!(items(&world.client.get(&format!("{EVENTS}?resourceVersion=0")).await), MANY);
+        sleep(Duration::from_secs(1)).await;
+    }
+    assert_eq!(world.passed_for(Pass::Refused(Refusal::MemoryLimit)), 2);
+    world.client.get("/api/v1/pods?resourceVersion=0").await.assert_mirrored();
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_chunk_of_a_watch_over_http1_is_one_event() {
+    let world = start(1309, Topology::OneProcess, |_| {}).await;
+    let client = world.client.with_protocol(Protocol::Http1);
+    // An unknown parameter has the watch passed.
+    for (query, is_mirrored) in [("", true), ("&later=1", false)] {
+        let mut watch = client.open(&format!("{}&watch=1&resourceVersion=0{query}", of_job(1))).await;
+        assert_eq!(watch.headers["weir-answered-by"] == "mirror", is_mirrored);
+        for _ in 0..3 {
+            let chunk = http_body_util::BodyExt::frame(&mut watch.body).await.unwrap().unwrap();
+            let event: serde_json::Value = serde_json::from_slice(chunk.data_ref().unwrap()).unwrap();
+            assert_eq!(event["type"], "ADDED");
+        }
+    }
+}
