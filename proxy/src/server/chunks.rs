@@ -14,15 +14,17 @@ use weir_upstream::BoxError;
 
 use crate::response::body::{LongRunning, ProxyBody, Segments};
 
-/// The most bytes of an incomplete event that are held back. A longer one that upstream sends in pieces goes out in
-/// several chunks, since thousands of watches may be receiving it.
-const MAX_HELD_BYTES: usize = 64 << 10;
+/// The most bytes of an incomplete event that are held back: more than the 3 MiB that the apiserver accepts as an object.
+/// An aggregated API may send a stream without newlines.
+const MAX_HELD_BYTES: usize = 4 << 20;
 
 /// The lines of a body.
 struct Lines {
     /// `None` after its end.
     body: Option<ProxyBody>,
     unsent: Segments,
+    /// How many bytes at the start of `unsent` are known to have no newline.
+    searched: usize,
 }
 
 /// Cuts the body of an uncompressed JSON watch after each event, and leaves any other response as it is.
@@ -34,21 +36,28 @@ pub(super) fn one_event_each(response: &mut Response<ProxyBody>) {
     let is_stream = response.status() == StatusCode::OK && !matches!(response.body(), ProxyBody::Full(_));
     if is_watch && is_json && is_stream && !headers.contains_key(CONTENT_ENCODING) {
         let body = Some(std::mem::replace(response.body_mut(), ProxyBody::none()));
-        *response.body_mut() = ProxyBody::stream(Lines { body, unsent: Segments::default() });
+        *response.body_mut() = ProxyBody::stream(Lines { body, unsent: Segments::default(), searched: 0 });
     }
 }
 
 impl Lines {
     /// The length of the next chunk, if it has arrived.
-    fn next_length(&self) -> Option<usize> {
+    fn next_length(&mut self) -> Option<usize> {
+        let searched = std::mem::take(&mut self.searched);
         let mut length = 0;
         for slice in self.unsent.slices() {
-            if let Some(newline) = memchr::memchr(b'\n', slice) {
+            if length >= searched
+                && let Some(newline) = memchr::memchr(b'\n', slice)
+            {
                 return Some(length + newline + 1);
             }
             length += slice.len();
         }
-        (length > MAX_HELD_BYTES || (length > 0 && self.body.is_none())).then_some(length)
+        if length > MAX_HELD_BYTES || (length > 0 && self.body.is_none()) {
+            return Some(length);
+        }
+        self.searched = length;
+        None
     }
 }
 
@@ -109,7 +118,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_long_event_is_not_held_back() {
+    async fn an_endless_line_is_not_held_back() {
         let long = "x".repeat(MAX_HELD_BYTES + 1);
         assert_eq!(chunks("application/json", &[&long, "x\n"]).await, [&long, "x\n"]);
     }
