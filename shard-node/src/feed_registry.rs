@@ -36,7 +36,6 @@ use crate::feed::health::error_chain;
 use crate::feed::metrics::FeedMetrics;
 use crate::feed::reflector::{Reflector, ReflectorParts, ReflectorTimeouts};
 use crate::feed::ring::{ResumePosition, RingBounds};
-use crate::liveness::probe::UpstreamProbe;
 use crate::refusal::Refusal;
 use crate::supervised::{Running, Supervised};
 use starting::DiscoveryError;
@@ -107,7 +106,6 @@ impl Default for FeedRegistryOptions {
 #[derive(Debug)]
 pub struct FeedRegistry {
     upstream: Upstream,
-    probe: Arc<UpstreamProbe>,
     lifecycle: Lifecycle,
     feed_metrics: FeedMetrics,
     metrics: FeedRegistryMetrics,
@@ -151,10 +149,8 @@ impl FeedRegistry {
     pub fn new(parts: FeedRegistryParts, options: FeedRegistryOptions) -> Self {
         let FeedRegistryParts { upstream, lifecycle, feed_metrics, metrics } = parts;
         let FeedRegistryOptions { idle_timeout, tick, replicas } = options;
-        let probe = UpstreamProbe::new(upstream.clone(), lifecycle.clone());
         Self {
             upstream,
-            probe,
             feeds: Supervised::new("feed", lifecycle.clone()),
             lifecycle,
             feed_metrics,
@@ -227,11 +223,6 @@ impl FeedRegistry {
     /// Whether this node refuses a mirror for lack of memory.
     pub(crate) fn lacks_memory(&self, id: &MirrorId) -> bool {
         self.replicas.as_ref().is_some_and(|replicas| replicas.lacks_memory(id))
-    }
-
-    /// Whether the apiserver responds to other requests; see [`UpstreamProbe::responds`].
-    pub(crate) fn upstream_responds(&self) -> Option<bool> {
-        self.probe.responds()
     }
 
     /// The reports on all feeds, including those that could not start.

@@ -56,7 +56,6 @@ pub use feed_registry::{FeedRegistry, FeedRegistryMetrics, FeedRegistryOptions, 
 pub use follower::passive::{PassiveError, PassiveFollower, estimated_bytes};
 pub use follower::{FeedFollower, FollowMetrics, FollowTimeouts, FollowerParts};
 pub use host::{Host, HostMetrics, HostParts, HostedMirror, IDLE_TIMEOUT};
-pub use liveness::probe::UpstreamProbe;
 pub use liveness::{Content, Liveness, Observation};
 pub use memory::{
     AbandonedMirrors, Footprint, MEMORY_CHECK_INTERVAL, MemoryHolder, MemoryLimiter, MemoryLimits,

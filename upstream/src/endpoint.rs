@@ -1,11 +1,11 @@
 //! The address, credentials and health of one instance: all that opening a connection to it needs.
 
-mod front_proxy_verdict;
+mod reachability;
 pub(crate) mod readiness;
 mod responsiveness;
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use http::{Response, StatusCode};
@@ -14,10 +14,11 @@ use tracing::{info, warn};
 use weir_daemon::backoff::Backoff;
 use weir_daemon::{Lifecycle, Retried};
 
-use self::front_proxy_verdict::FrontProxyVerdict;
+pub use self::reachability::ClientKind;
+use self::reachability::Reachability;
 use self::readiness::{Readiness, ReadinessRecord};
-pub(crate) use self::responsiveness::PROBE_DELAY;
 use self::responsiveness::Responsiveness;
+pub(crate) use self::responsiveness::{PROBE_DELAY, PROBE_INTERVAL};
 use crate::credentials::CredentialStore;
 use crate::error::ConnectError;
 use crate::gateway::is_from_apiserver;
@@ -31,7 +32,7 @@ const MIN_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
 /// An instance that works responds at least this often, since its `/readyz` is asked every 3 s.
-pub(crate) const RESPONSE_INTERVAL: Duration = Duration::from_secs(5);
+const RESPONSE_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(crate) struct Endpoint {
     pub(crate) target: Target,
@@ -44,7 +45,10 @@ pub(crate) struct Endpoint {
     failures: Mutex<Option<ConnectFailures>>,
     responsiveness: Mutex<Responsiveness>,
     readiness: Mutex<ReadinessRecord>,
-    front_proxy_verdict: Mutex<FrontProxyVerdict>,
+    /// By [`ClientKind`].
+    reachability: [Mutex<Reachability>; 2],
+    /// The last conclusive result of the check of a front-proxy connection.
+    rejects_front_proxy: AtomicBool,
     /// Whether weir's own credentials got 401, and no request with them has succeeded since.
     is_unauthorized: AtomicBool,
 }
@@ -74,7 +78,8 @@ impl Endpoint {
             failures: Mutex::default(),
             responsiveness: Mutex::default(),
             readiness: Mutex::default(),
-            front_proxy_verdict: Mutex::default(),
+            reachability: Default::default(),
+            rejects_front_proxy: AtomicBool::new(false),
             is_unauthorized: AtomicBool::new(false),
         }
     }
@@ -93,6 +98,14 @@ impl Endpoint {
 
     pub(crate) fn is_silent(&self) -> bool {
         lock(&self.responsiveness).is_silent(Instant::now())
+    }
+
+    pub(crate) fn silent_for(&self) -> Duration {
+        lock(&self.responsiveness).silent_for(Instant::now())
+    }
+
+    pub(crate) fn reachability(&self, kind: ClientKind) -> MutexGuard<'_, Reachability> {
+        lock(&self.reachability[kind as usize])
     }
 
     pub(crate) fn last_response(&self) -> Option<Instant> {
@@ -125,16 +138,13 @@ impl Endpoint {
     }
 
     pub(crate) fn rejects_front_proxy(&self) -> bool {
-        lock(&self.front_proxy_verdict).is_rejected()
-    }
-
-    pub(crate) fn start_front_proxy_renewal(&self) -> bool {
-        lock(&self.front_proxy_verdict).start_renewal(Instant::now())
+        self.rejects_front_proxy.load(Ordering::Relaxed)
     }
 
     /// Records a conclusive check of the front-proxy certificate, and logs a change.
     pub(crate) fn record_front_proxy_verdict(&self, is_rejected: bool) {
-        if !lock(&self.front_proxy_verdict).record(is_rejected, Instant::now()) {
+        self.reachability(ClientKind::Certificates).record_probe_response(Instant::now());
+        if self.rejects_front_proxy.swap(is_rejected, Ordering::Relaxed) == is_rejected {
             return;
         }
         let instance = self.name();
@@ -152,6 +162,13 @@ impl Endpoint {
     pub(crate) fn record_response<B>(&self, response: &Response<B>) {
         if is_from_apiserver(response) {
             lock(&self.responsiveness).record_response(Instant::now());
+        }
+    }
+
+    /// Records the response to a request that weir has sent for a client.
+    pub(crate) fn record_client_response<B>(&self, kind: ClientKind, response: &Response<B>) {
+        if is_from_apiserver(response) {
+            self.reachability(kind).record_response(Instant::now());
         }
     }
 

@@ -21,13 +21,14 @@ use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response, StatusCode, header};
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
+use tokio::time::Instant;
 use tracing::debug;
 
 use self::retry::{RetryPolicy, RetryingRequest};
 pub use self::review::ReviewResponse;
 use crate::{
     credentials::ReloadCause,
-    endpoint::Endpoint,
+    endpoint::{ClientKind, Endpoint},
     error::{ConnectError, ForwardError},
     front_proxy::{FrontProxy, RequestHeaders},
     identity::ClientIdentity,
@@ -176,6 +177,15 @@ impl PoolKind {
         }
     }
 
+    /// The clients whose requests the pool carries.
+    fn clients(self) -> Option<ClientKind> {
+        match self {
+            Self::Client => Some(ClientKind::Tokens),
+            Self::FrontProxy => Some(ClientKind::Certificates),
+            Self::Own => None,
+        }
+    }
+
     async fn check_out(
         self,
         instance: &Instance,
@@ -183,6 +193,11 @@ impl PoolKind {
         checkout: Checkout,
     ) -> Result<PooledConnection, ConnectError> {
         self.of(instance).check_out(&instance.endpoint, key, checkout).await.inspect_err(|error| {
+            // A request that has asked for a young connection still has an aged one to use.
+            let has_failed = error.is_outage() && !matches!(checkout, Checkout::ReuseYoung);
+            if let Some(kind) = self.clients().filter(|_| has_failed) {
+                instance.endpoint.reachability(kind).record_failure(Instant::now());
+            }
             let error = error as &dyn std::error::Error;
             debug!(instance = instance.name(), error, "instance cannot be reached");
         })

@@ -62,6 +62,7 @@ pub use request::RequestBody;
 
 pub use access::{ServerAccess, ServerRoute};
 pub use egress::no_proxy::is_in_network;
+pub use endpoint::ClientKind;
 pub use endpoint::readiness::Readiness;
 pub use error::Retired;
 pub use forward::review::REVIEW_TIMEOUT;
@@ -72,7 +73,7 @@ pub use pool::class::is_long_running;
 pub use server_headers::{ServerClock, ServerHeaders};
 pub use silence::{PauseSchedule, Silence};
 pub use upstream::preference::Departure;
-pub use upstream::{Affinity, InstanceEvent, Upstream, UpstreamOptions};
+pub use upstream::{Affinity, InstanceEvent, PassthroughError, Upstream, UpstreamOptions};
 pub use watch_body::WatchBody;
 pub use weir_daemon::TaskExecutor;
 

@@ -2,8 +2,8 @@
 //! connections.
 
 mod availability;
-mod contact;
 mod discovery;
+mod passthrough;
 pub(crate) mod preference;
 pub(crate) mod probe;
 
@@ -24,6 +24,7 @@ use weir_daemon::tls::TlsError;
 use weir_daemon::{Lifecycle, Retried};
 
 pub use self::availability::InstanceEvent;
+pub use self::passthrough::PassthroughError;
 use crate::credentials::CredentialStore;
 use crate::egress::EgressRules;
 use crate::endpoint::Endpoint;
@@ -249,7 +250,7 @@ impl Upstream {
     }
 
     /// Like [`Self::is_restarting`], but an instance responds. Unlike silence, that cannot be due to weir's credentials.
-    pub fn is_starting(&self) -> bool {
+    pub(crate) fn is_starting(&self) -> bool {
         let is_starting =
             |instance: &Arc<Instance>| instance.endpoint.readiness().is_starting(Instant::now());
         self.is_restarting() && self.instances().iter().any(is_starting)

@@ -194,7 +194,7 @@ impl Mirrors {
             is_suspended: &entry.is_suspended,
             source,
             fanout,
-            probe: &self.probe,
+            upstream: &self.upstream,
         }
     }
 

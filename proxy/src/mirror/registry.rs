@@ -16,7 +16,7 @@ use weir_daemon::Lifecycle;
 use weir_proto::session::UnmirroredReason;
 use weir_shard_node::{
     Assembly, DescribeError, DiscoveryError, FeedMetrics, LastContact, Running, StartupRetries, Supervised,
-    TickNamespace, UpstreamProbe, describe, mirrorable, version_to_load, warn_of_forbidden,
+    TickNamespace, describe, mirrorable, version_to_load, warn_of_forbidden,
 };
 use weir_upstream::Upstream;
 
@@ -88,7 +88,6 @@ pub enum StartError {
 #[derive(Debug)]
 pub struct Mirrors {
     pub(super) upstream: Upstream,
-    pub(super) probe: Arc<UpstreamProbe>,
     pub(super) lifecycle: Lifecycle,
     pub(super) options: MirrorOptions,
     pub(super) backing: Backing,
@@ -215,7 +214,6 @@ impl Mirrors {
                 Backing::Local { .. } => Arc::default(),
                 Backing::Nodes(peers) => peers.readers.clone(),
             },
-            probe: UpstreamProbe::new(upstream.clone(), lifecycle.clone()),
             running: Supervised::new("mirror", lifecycle.clone()),
             upstream,
             lifecycle,

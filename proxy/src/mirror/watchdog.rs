@@ -11,7 +11,8 @@ use weir_core::MirrorId;
 use weir_core::mirror::Health;
 use weir_daemon::aligned_interval;
 use weir_proto::liveness::FeedReport;
-use weir_shard_node::{Content, FeedHandle, LastContact, Liveness, Observation, UpstreamProbe};
+use weir_shard_node::{Content, FeedHandle, LastContact, Liveness, Observation};
+use weir_upstream::Upstream;
 
 use crate::hub::fanout::Fanout;
 use crate::peers::Peers;
@@ -35,7 +36,7 @@ pub(super) struct Watchdog<'a> {
     pub(super) is_suspended: &'a AtomicBool,
     pub(super) source: ReportSource,
     pub(super) fanout: &'a Fanout,
-    pub(super) probe: &'a Arc<UpstreamProbe>,
+    pub(super) upstream: &'a Upstream,
 }
 
 impl Watchdog<'_> {
@@ -50,7 +51,7 @@ impl Watchdog<'_> {
             let observation = Observation {
                 feeds: &self.reports(liveness.age()),
                 content: self.content(),
-                upstream_responds: liveness.needs_probe().then(|| self.probe.responds()).flatten(),
+                upstream_responds: liveness.needs_probe().then(|| self.upstream.responds()).flatten(),
             };
             let health = liveness.observe(started.elapsed(), &observation);
             self.contact.record(liveness.age());

@@ -7,6 +7,8 @@
 //! | state | `Weir-Forwarder-Clients: tokens` | `certificates` | no such header |
 //! |---|---|---|---|
 //! | no apiserver responds | 503 | 503 | 503 |
+//! | requests with tokens get no connection | 503 | 200 | 200 |
+//! | requests with certificates get no connection | 200 | 503 | 503 |
 //! | the front-proxy certificate is rejected | 200 | 502 | 503 |
 //!
 //! After a 503, a forwarder stays unless the apiserver answers the node itself; after a 502 it leaves. The forwarders that send
@@ -19,7 +21,7 @@ use http::request::Parts;
 use http::{HeaderValue, Method, Response};
 use weir_core::Status;
 use weir_daemon::clients::PresentedChain;
-use weir_upstream::Upstream;
+use weir_upstream::{ClientKind, PassthroughError, Upstream};
 
 use crate::response::body::ProxyBody;
 use crate::response::status;
@@ -51,13 +53,10 @@ fn is_check(parts: &Parts) -> bool {
 }
 
 fn failure(parts: &Parts, upstream: &Upstream) -> Option<Status> {
-    if !upstream.is_in_contact() {
-        return Some(Status::new(503, "ServiceUnavailable", "no apiserver responds to weir"));
-    }
     let clients = parts.headers.get(CLIENTS);
-    if clients.is_some_and(|clients| clients == "tokens") || !upstream.rejects_front_proxy() {
-        return None;
-    }
-    let code = if clients.is_some() { 502 } else { 503 };
-    Some(Status::new(code, "ServiceUnavailable", "the apiserver rejects weir's front-proxy certificate"))
+    let has_tokens = clients.is_some_and(|clients| clients == "tokens");
+    let kind = if has_tokens { ClientKind::Tokens } else { ClientKind::Certificates };
+    let error = upstream.check_passthrough(kind).err()?;
+    let code = if error == PassthroughError::FrontProxyRejected && clients.is_some() { 502 } else { 503 };
+    Some(Status::new(code, "ServiceUnavailable", error.to_string()))
 }

@@ -14,7 +14,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 use tracing::{info, warn};
 use weir_daemon::clients::ClientTls;
 use weir_daemon::readiness::Check;
@@ -25,10 +25,11 @@ use weir_upstream::Upstream;
 use super::Server;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The time without a response before the apiservers are probed, and of failed probes before the process is unready.
-/// It also covers the time that a kubelet and kube-proxy need to take an unready pod out of its Service.
+/// The process is unready once no apiserver has responded for this long.
+const MAX_SILENCE: Duration = Duration::from_secs(20);
+/// The time that a kubelet and kube-proxy need to take an unready pod out of its Service.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// How long a probe may take, and a client to connect again.
+/// How long a client may take to connect again.
 const CONNECT_TIME: Duration = Duration::from_secs(3);
 /// How many connections end in each round. In an outage, each comes back to this one of three pods with a chance of
 /// a third, so the last round is reached by mistake once in 190,000 times.
@@ -43,24 +44,15 @@ impl Server {
         readiness: Readiness,
     ) -> impl Future<Output = ()> + use<> {
         let connections = self.connections.clone();
-        let mut contact = Contact { last_response: upstream.last_response(), failing_since: None };
-        readiness.set_serving_checks(checks(&contact, tls.as_ref()));
+        readiness.set_serving_checks(checks(&upstream, tls.as_ref()));
         async move {
             let mut shedding: Option<Shedding> = None;
             let mut ticks = aligned_interval(CHECK_INTERVAL);
             loop {
                 ticks.tick().await;
-                let is_probed = readiness.is_serving_probed();
-                contact.record_response(upstream.last_response());
-                if contact.is_probe_due(Instant::now(), is_probed || upstream.is_suspect()) {
-                    contact.failing_since.get_or_insert_with(Instant::now);
-                    // The instance records a response, to this probe or to any other request.
-                    let _ = timeout(CONNECT_TIME, Box::pin(upstream.is_reachable())).await;
-                    contact.record_response(upstream.last_response());
-                }
-                readiness.set_serving_checks(checks(&contact, tls.as_ref()));
+                readiness.set_serving_checks(checks(&upstream, tls.as_ref()));
                 let now = Instant::now();
-                if !(is_probed && contact.is_lost(now)) {
+                if !(readiness.is_serving_probed() && is_lost(&upstream)) {
                     shedding = None;
                     continue;
                 }
@@ -78,8 +70,12 @@ impl Server {
     }
 }
 
-fn checks(contact: &Contact, tls: Option<&ClientTls>) -> Vec<Check> {
-    let is_reachable = contact.last_response.is_some() && !contact.is_lost(Instant::now());
+fn is_lost(upstream: &Upstream) -> bool {
+    upstream.silent_for() >= MAX_SILENCE
+}
+
+fn checks(upstream: &Upstream, tls: Option<&ClientTls>) -> Vec<Check> {
+    let is_reachable = upstream.has_responded() && !is_lost(upstream);
     let chain = tls.map(ClientTls::serving_chain).unwrap_or_default();
     let leaf = chain.first().and_then(|leaf| Certificate::parse(leaf));
     let is_valid =
@@ -88,31 +84,6 @@ fn checks(contact: &Contact, tls: Option<&ClientTls>) -> Vec<Check> {
         Check { name: "apiserver reachable".into(), holds: is_reachable },
         Check { name: "serving certificate valid".into(), holds: is_valid },
     ]
-}
-
-/// The contact with the apiservers.
-struct Contact {
-    last_response: Option<Instant>,
-    /// The first probe after the last response.
-    failing_since: Option<Instant>,
-}
-
-impl Contact {
-    fn record_response(&mut self, last_response: Option<Instant>) {
-        if last_response > self.last_response {
-            *self = Self { last_response, failing_since: None };
-        }
-    }
-
-    /// Probes that have begun continue until there is a response.
-    fn is_probe_due(&self, now: Instant, may_begin: bool) -> bool {
-        self.failing_since.is_some()
-            || (may_begin && self.last_response.is_none_or(|at| now - at >= PATIENCE))
-    }
-
-    fn is_lost(&self, now: Instant) -> bool {
-        self.failing_since.is_some_and(|since| now - since >= PATIENCE)
-    }
 }
 
 /// Ends more and more connections while no new one arrives.
@@ -172,25 +143,5 @@ mod tests {
     fn few_connections_end_while_their_clients_come_back() {
         assert_eq!(rounds(|_, ended| ended.is_some()), [(10, 2), (31, 2), (72, 2), (153, 2), (314, 2)]);
         assert_eq!(rounds(|second, _| second % 5 == 0), []);
-    }
-
-    #[test]
-    fn contact_is_lost_by_failed_probes_and_not_by_silence() {
-        let start = Instant::now();
-        let mut contact = Contact { last_response: Some(start), failing_since: None };
-        assert!(!contact.is_probe_due(start + PATIENCE / 2, true));
-        let later = start + 100 * PATIENCE;
-        assert!(
-            !contact.is_lost(later)
-                && !contact.is_probe_due(later, false)
-                && contact.is_probe_due(later, true)
-        );
-        contact.failing_since = Some(later);
-        contact.record_response(Some(start));
-        contact.record_response(None);
-        assert!(!contact.is_lost(later + PATIENCE / 2) && contact.is_lost(later + PATIENCE));
-        assert!(contact.is_probe_due(later, false));
-        contact.record_response(Some(later + PATIENCE));
-        assert!(!contact.is_lost(later + PATIENCE));
     }
 }

@@ -2,6 +2,8 @@
 //! forwards nothing.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split};
@@ -14,6 +16,7 @@ use crate::network::{connect, listen};
 /// A group of relays that are cut together. Their tasks end with the lifecycle.
 pub(crate) struct Relays {
     link: watch::Sender<Link>,
+    is_refusing: Arc<AtomicBool>,
     lifecycle: Lifecycle,
 }
 
@@ -26,7 +29,7 @@ enum Link {
 
 impl Relays {
     pub(crate) fn new(lifecycle: Lifecycle) -> Self {
-        Self { link: watch::Sender::new(Link::Open), lifecycle }
+        Self { link: watch::Sender::new(Link::Open), is_refusing: Arc::default(), lifecycle }
     }
 
     /// Starts a relay to `server` and returns its address.
@@ -34,9 +37,13 @@ impl Relays {
         let listener = listen();
         let address = listener.local_address();
         let (link, lifecycle) = (self.link.subscribe(), self.lifecycle.clone());
+        let is_refusing = self.is_refusing.clone();
         self.lifecycle.spawn_until_shutdown("relay", async move {
             loop {
                 let (near, _) = listener.accept().await;
+                if is_refusing.load(Ordering::Relaxed) {
+                    continue;
+                }
                 let Ok(far) = connect(server).await else { continue };
                 let (near, far) = (split(near), split(far));
                 for (from, to) in [(near.0, far.1), (far.0, near.1)] {
@@ -50,6 +57,11 @@ impl Relays {
     /// Stops forwarding.
     pub(crate) fn cut(&self) {
         self.link.send_replace(Link::Cut);
+    }
+
+    /// Closes each new connection at once, or stops doing so. Open connections go on.
+    pub(crate) fn refuse_new(&self, is_refusing: bool) {
+        self.is_refusing.store(is_refusing, Ordering::Relaxed);
     }
 
     /// Limits each direction of each connection.

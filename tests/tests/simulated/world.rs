@@ -479,6 +479,11 @@ impl World {
         self.relays[instance].cut();
     }
 
+    /// Makes a firewall refuse weir's new connections to both instances, or lifts it.
+    pub(crate) fn refuse_new_connections(&self, is_refusing: bool) {
+        self.relays.iter().for_each(|relay| relay.refuse_new(is_refusing));
+    }
+
     /// Undoes [`World::cut`].
     pub(crate) fn heal(&self, instance: usize) {
         self.relays[instance].heal();

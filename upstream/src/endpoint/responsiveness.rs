@@ -9,7 +9,7 @@ use tokio::time::Instant;
 pub(crate) const PROBE_DELAY: Duration = Duration::from_millis(500);
 
 /// The time between two probes of an instance, and from the first one until the instance counts as silent.
-const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A probe without a response says nothing about the instance after this time.
 const PROBE_EXPIRY: Duration = Duration::from_secs(10);
@@ -52,6 +52,13 @@ impl Responsiveness {
         self.unexpired_probes(now).is_some_and(|probes| now - probes.first >= PROBE_INTERVAL)
     }
 
+    /// The time since the last response, but zero unless the instance is silent. So a process that was paused has to
+    /// probe before it decides.
+    pub(crate) fn silent_for(&self, now: Instant) -> Duration {
+        let since = self.last_response.or(self.probes.map(|probes| probes.first));
+        since.filter(|_| self.is_silent(now)).map(|since| now - since).unwrap_or_default()
+    }
+
     fn unexpired_probes(&self, now: Instant) -> Option<Probes> {
         self.probes.filter(|probes| now - probes.last < PROBE_EXPIRY)
     }
@@ -74,6 +81,18 @@ mod tests {
         assert!(state.start_probe(at(6_000)) && state.is_silent(at(6_000)));
         state.record_response(at(6_100));
         assert!(!state.is_silent(at(6_100)));
+    }
+
+    #[test]
+    fn a_silence_counts_from_the_last_response_but_only_once_a_probe_has_failed() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let mut state = Responsiveness::default();
+        state.record_response(at(0));
+        assert!(state.start_probe(at(1_000)));
+        assert_eq!([1_000, 1_001].map(|second| state.silent_for(at(second)).as_secs()), [0, 1_001]);
+        state.record_response(at(1_002));
+        assert_eq!(state.silent_for(at(1_003)), Duration::ZERO);
     }
 
     #[test]

@@ -188,6 +188,9 @@ impl<'a> RetryingRequest<'a> {
             let error = match self.await_response(instance, &mut connection.transport, request).await {
                 Ok(response) => {
                     instance.endpoint.record_response(&response);
+                    if let Some(kind) = self.pool.clients() {
+                        instance.endpoint.record_client_response(kind, &response);
+                    }
                     if response.status() == StatusCode::UNAUTHORIZED
                         && Box::pin(self.retries_unauthorized(&instance.endpoint, &mut connection)).await?
                     {

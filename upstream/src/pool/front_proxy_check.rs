@@ -84,15 +84,19 @@ async fn review_with_retries(
     review_random_user(endpoint, transport).await
 }
 
+/// Makes a request that of a new random user, and returns the name. `None` if weir is no front proxy.
+pub(crate) fn set_random_user(endpoint: &Endpoint, headers: &mut HeaderMap) -> Option<String> {
+    let name = format!("weir:nobody:{:016x}", rand::random::<u64>());
+    let user = RemoteUser::new(&name).and_then(|user| user.in_groups([GROUP])).ok()?;
+    user.apply(endpoint.credentials.front_proxy()?.headers(), headers);
+    Some(name)
+}
+
 async fn review_random_user(endpoint: &Endpoint, transport: &mut Transport) -> Result<Verdict, ConnectError> {
-    let random_name = format!("weir:nobody:{:016x}", rand::random::<u64>());
     let not_trusted = || ConnectError::NotFrontProxy { instance: endpoint.name().to_owned() };
     let failed = |source| ConnectError::Http { instance: endpoint.name().to_owned(), source };
-    let front_proxy = endpoint.credentials.front_proxy().ok_or_else(not_trusted)?;
     let mut request = json_post(SELF_SUBJECT_REVIEWS, HeaderMap::new(), Bytes::from_static(REVIEW));
-    let user =
-        RemoteUser::new(&random_name).and_then(|user| user.in_groups([GROUP])).map_err(|_| not_trusted())?;
-    user.apply(front_proxy.headers(), request.headers_mut());
+    let random_name = set_random_user(endpoint, request.headers_mut()).ok_or_else(not_trusted)?;
     transport.set_uri(endpoint, &SELF_SUBJECT_REVIEWS, &mut request).map_err(|_| not_trusted())?;
     let timed_out = || ConnectError::Timeout { instance: endpoint.name().to_owned() };
     let counted = endpoint.requests.start(Purpose::Review);

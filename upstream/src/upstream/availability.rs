@@ -1,6 +1,7 @@
 //! Asks each instance's `/readyz` every few seconds, and detects restarts, whether or not requests go to it.
 //!
-//! Each instance is asked on one HTTP/2 connection, which shows a restart by closing.
+//! Each instance is asked on one HTTP/2 connection, which shows a restart by closing. The monitor also keeps the
+//! [probes](super::probe) going while nothing responds.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -65,6 +66,8 @@ pub(crate) async fn monitor(upstream: Upstream, events: broadcast::Sender<Instan
         let report = async {
             while Arc::ptr_eq(&instances, &upstream.instances()) {
                 sleep(EVENT_INTERVAL).await;
+                upstream.probe_if_quiet();
+                upstream.probe_if_doubted();
                 if monitor.unavailable.load(Ordering::Relaxed) > 0 {
                     monitor.send(InstanceEvent::Unavailable);
                 }

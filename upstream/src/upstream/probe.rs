@@ -1,25 +1,42 @@
-//! Finds out whether an apiserver is reachable. Any response of its own counts, whatever its health checks say. A hung
-//! process keeps its connections open, so other requests to it fail only after long timeouts.
+//! Answers "does the apiserver respond?" for the whole process. Any response of its own counts, whatever its health checks say.
+//! A hung process keeps its connections open, so other requests to it fail only after long timeouts.
+//!
+//! An instance is *silent* once it has responded to nothing, not even to a probe of `/livez`, for a second. The monitor of
+//! `/readyz` starts those probes when no instance has responded for `QUIET_TIME`. A caller that cannot wait so long starts
+//! them earlier. All share the probes, and differ only in the silence that they accept:
+//!
+//! | Caller | Asks | Gives up after |
+//! |---|---|---|
+//! | a review with a decision to fall back on | [`Upstream::unresponsive`] | 1.5 s |
+//! | a mirror without a working watch | [`Upstream::responds`] | 2 s |
+//! | a read that waits for a reload | [`Upstream::is_suspect`] | 5 to 6 s |
+//! | a forwarder's check | [`Upstream::silent_for`] | 10 s |
+//! | `/readyz?serving` | [`Upstream::silent_for`] | 20 s |
 
 use std::{sync::Arc, time::Duration};
 
-use futures_util::{StreamExt, stream::FuturesUnordered};
 use http::{Request, header, uri::PathAndQuery};
+use tokio::time::{Instant, timeout};
 
 use super::Upstream;
 use crate::{
     connection::Role,
     credentials::TlsIdentity,
-    endpoint::{Endpoint, PROBE_DELAY},
+    endpoint::{ClientKind, Endpoint, PROBE_DELAY, PROBE_INTERVAL},
+    error::ConnectError,
     gateway::is_from_apiserver,
     instance::Instance,
     metrics::Purpose,
+    pool::front_proxy_check,
     request::RequestBody,
     transport::{self, ConnectOptions},
 };
 
 /// With one probe a second, at most five are in flight to an instance.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A little longer than the time between two responses to `/readyz`, so that a healthy apiserver is not probed.
+const QUIET_TIME: Duration = Duration::from_secs(4);
 
 /// By default this path bypasses the authorizers and API Priority and Fairness. The check of an etcd that is down takes
 /// seconds.
@@ -42,7 +59,7 @@ impl Upstream {
     /// Waits for `delay`, and further until each instance has responded to something or counts as down.
     /// Returns whether any has responded. Requests that follow therefore avoid an instance that hangs.
     pub async fn responds_after(&self, delay: Duration) -> bool {
-        let started = tokio::time::Instant::now();
+        let started = Instant::now();
         let has_responded = |instance: &Arc<Instance>| instance.endpoint.last_response() >= Some(started);
         loop {
             tokio::time::sleep(PROBE_DELAY).await;
@@ -55,41 +72,88 @@ impl Upstream {
         }
     }
 
-    /// Probes all instances, and returns whether any responds. The caller sets the timeout.
-    pub async fn is_reachable(&self) -> bool {
-        let instances = self.instances();
-        let probes = FuturesUnordered::new();
-        for instance in instances.iter() {
-            probes.push(probe(&instance.endpoint, Role::Proof));
+    /// Whether an apiserver responds and is past its start; `None` until a probe has shown that. It does not wait, and is meant
+    /// to be called several times a second.
+    pub fn responds(&self) -> Option<bool> {
+        self.probe_unless_responded_within(PROBE_INTERVAL);
+        if self.is_suspect() || self.is_starting() {
+            return Some(false);
         }
-        probes.any(|response| std::future::ready(response.is_some())).await
+        self.has_responded_within(2 * PROBE_INTERVAL).then_some(true)
     }
 
-    /// When any instance last responded to a request.
-    pub fn last_response(&self) -> Option<tokio::time::Instant> {
-        self.instances().iter().filter_map(|instance| instance.endpoint.last_response()).max()
+    /// The time since any instance has last responded, if all are silent, and otherwise zero. Needs
+    /// [`Self::follow_readiness`].
+    pub fn silent_for(&self) -> Duration {
+        self.instances().iter().map(|instance| instance.endpoint.silent_for()).min().unwrap_or_default()
+    }
+
+    /// Whether any of the instances has ever responded.
+    pub fn has_responded(&self) -> bool {
+        self.has_responded_within(Duration::MAX)
+    }
+
+    pub(super) fn probe_if_quiet(&self) {
+        self.probe_unless_responded_within(QUIET_TIME);
+    }
+
+    fn probe_unless_responded_within(&self, period: Duration) {
+        if !self.has_responded_within(period) {
+            self.instances().iter().filter(|instance| instance.endpoint.start_probe()).for_each(spawn_probe);
+        }
+    }
+
+    fn has_responded_within(&self, period: Duration) -> bool {
+        self.instances().iter().any(|instance| instance.endpoint.has_responded_within(period))
     }
 }
 
 /// Whether an apiserver responds at the instance in time.
 pub(super) async fn responds(instance: &Instance) -> bool {
-    matches!(tokio::time::timeout(PROBE_TIMEOUT, probe(&instance.endpoint, Role::Feed)).await, Ok(Some(())))
+    probe(&instance.endpoint, ClientKind::Tokens, Role::Feed).await
 }
 
 pub(super) fn spawn_probe(instance: &Arc<Instance>) {
-    let probed = Arc::clone(instance);
-    let probe =
-        async move { tokio::time::timeout(PROBE_TIMEOUT, probe(&probed.endpoint, Role::Review)).await };
+    let endpoint = Arc::clone(&instance.endpoint);
+    let probe = async move { probe(&endpoint, ClientKind::Tokens, Role::Review).await };
     instance.endpoint.lifecycle.spawn_until_shutdown("upstream probe", probe);
 }
 
-/// Carries no credentials, since a 401 is a response too. The apiserver ends the connection of an anonymous request, so the
-/// probe has its own.
-async fn probe(endpoint: &Endpoint, role: Role) -> Option<()> {
-    let mut transport =
-        transport::open(endpoint, ConnectOptions::pooled(TlsIdentity::Anonymous)).await.ok()?;
+/// Renews the verdict on the front-proxy certificate. An overload can keep the review for that from getting a response, and then
+/// `/livez` shows whether the connection works.
+pub(super) fn spawn_front_proxy_probe(instance: &Arc<Instance>) {
+    let endpoint = Arc::clone(&instance.endpoint);
+    let probe = async move {
+        let renewed = front_proxy_check::renew_verdict(&endpoint).await;
+        if matches!(renewed, Err(ConnectError::Timeout { .. })) && !endpoint.has_failed_to_connect() {
+            probe(&endpoint, ClientKind::Certificates, Role::Review).await;
+        }
+    };
+    instance.endpoint.lifecycle.spawn_until_shutdown("front-proxy probe", Box::pin(probe));
+}
+
+/// Whether an apiserver responds in time on a new connection, of the sort that carries the requests of `kind`.
+async fn probe(endpoint: &Endpoint, kind: ClientKind, role: Role) -> bool {
+    let has_responded = timeout(PROBE_TIMEOUT, ask_livez(endpoint, kind, role)).await == Ok(Some(()));
+    if has_responded {
+        endpoint.reachability(kind).record_probe_response(Instant::now());
+    }
+    has_responded
+}
+
+/// Carries no token, since a 401 is a response too. The apiserver ends the connection of an anonymous request, so the probe has
+/// its own.
+async fn ask_livez(endpoint: &Endpoint, kind: ClientKind, role: Role) -> Option<()> {
     let mut request = Request::new(RequestBody::default());
     request.headers_mut().insert(header::USER_AGENT, role.user_agent());
+    let identity = match kind {
+        ClientKind::Tokens => TlsIdentity::Anonymous,
+        ClientKind::Certificates => {
+            front_proxy_check::set_random_user(endpoint, request.headers_mut())?;
+            TlsIdentity::FrontProxy
+        }
+    };
+    let mut transport = transport::open(endpoint, ConnectOptions::pooled(identity)).await.ok()?;
     transport.set_uri(endpoint, &PROBE_PATH, &mut request).ok()?;
     let counted = endpoint.requests.start(Purpose::Health);
     let response = counted.finish(transport.send(request).await).ok()?;
@@ -117,7 +181,7 @@ mod tests {
             };
             let server = TestServer::start(&lifecycle, ServerProtocol::Plain, respond).await;
             let upstream = anonymous_upstream(&lifecycle, vec![server.url()]).await;
-            assert_eq!(upstream.is_reachable().await, is_apiserver, "{status}");
+            assert_eq!(super::responds(&upstream.instances()[0]).await, is_apiserver, "{status}");
         }
     }
 }

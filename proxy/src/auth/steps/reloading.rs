@@ -22,8 +22,6 @@ use crate::auth::{Authorizer, NoPermit, QUEUE_TIMEOUT};
 const REVIEWS_PER_SECOND: u64 = 20;
 const REVIEW_BURST: u64 = 50;
 const POLL_INTERVAL: Duration = Duration::from_millis(1_000 / REVIEWS_PER_SECOND);
-/// Upstream is away if it has responded to nothing for this long, not even to `/readyz`, which is asked every 3 s.
-const MAX_SILENCE: Duration = Duration::from_secs(5);
 
 /// The reads that wait for one [`Reload`]. Each is a request in flight, so flow control bounds their number.
 #[derive(Debug)]
@@ -125,7 +123,7 @@ impl Authorizer {
             self.local.on_request(now);
             self.local.is_reloading(reload, now)
                 && !self.upstream.is_suspect()
-                && self.upstream.last_response().is_some_and(|at| now < at + MAX_SILENCE)
+                && self.upstream.has_responded()
         };
         self.reload_queues[reload as usize].wait(is_reloading).await
     }

@@ -151,7 +151,7 @@ impl ActiveFeed {
         let was_failing = self.is_failing;
         self.is_failing = follower.feed_report(&self.current.address).is_some_and(|report| {
             let is_upstream_responding =
-                self.liveness.needs_probe().then(|| follower.feeds.upstream_responds()).flatten();
+                self.liveness.needs_probe().then(|| follower.feeds.upstream().responds()).flatten();
             self.liveness.should_leave(elapsed, &report, is_upstream_responding)
         });
         if self.is_failing && !was_failing {
