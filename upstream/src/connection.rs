@@ -179,13 +179,19 @@ impl Connection {
 
     /// Sends a request with weir's credentials; its URI is a path and query. The response's extensions hold
     /// the [`SourceId`] of its connection. A 401 reloads the credentials and, if there are newer ones,
-    /// retries once.
+    /// retries once. The 403 of an instance that is restarting is [`SendError::Starting`], so that no caller takes it for a
+    /// lost permission.
     ///
     /// The response headers have a timeout, but the body does not. Dropping the future or the body cancels
     /// the request upstream.
     pub async fn send(&self, request: Request<Bytes>) -> Result<Response<Incoming>, SendError> {
         let response = self.send_with_reload(&request).await?;
         self.instance.endpoint.record_own_status(response.status());
+        // A probe of `/readyz` is how weir learns of the start.
+        let is_probe = request.extensions().get() == Some(&Purpose::Health);
+        if response.status() == StatusCode::FORBIDDEN && !is_probe && self.instance.is_restarting() {
+            return Err(SendError::Starting);
+        }
         Ok(response)
     }
 

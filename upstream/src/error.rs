@@ -159,6 +159,9 @@ pub enum SendError {
     /// The response timed out.
     #[error("timed out waiting for the response")]
     Timeout,
+    /// The response was a 403, which an apiserver gives everybody until it has loaded its RBAC rules.
+    #[error("the apiserver is starting, and forbids every request")]
+    Starting,
 }
 
 /// The source of [`SendError::Credentials`] on a connection that takes no more requests. As after a GOAWAY, its open

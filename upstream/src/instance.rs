@@ -71,7 +71,7 @@ impl Instance {
 
     /// Whether the instance was stopping, down or starting at the last probe of its `/readyz`. A 403 from it then says
     /// nothing about permissions.
-    pub fn is_restarting(&self) -> bool {
+    pub(crate) fn is_restarting(&self) -> bool {
         self.endpoint.is_restarting()
     }
 

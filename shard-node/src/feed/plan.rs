@@ -31,7 +31,8 @@ const BALANCER_RETRY_TIME: Duration = Duration::from_secs(2);
 /// After this many failures in a row, which take about 3 s, no apiserver is left behind the address. A retry would then reach one
 /// that has just started too, and make it compare the mirror once more.
 const OUTAGE_FAILURES: u32 = 5;
-/// How long 403s must persist before they count: a starting apiserver has not loaded RBAC yet.
+/// How long 403s must persist before they count. Those of a starting apiserver do not get here, once `/readyz` has shown the
+/// start. That can take 3 s.
 const FORBIDDEN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One of upstream's instances, in the order of the configuration.

@@ -15,7 +15,8 @@ use super::starting::{self, DiscoveryError};
 
 /// The delay before a failed discovery is repeated.
 pub(crate) const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a 403 counts as transient. A starting apiserver refuses weir until it has loaded its RBAC objects.
+/// How long a 403 counts as transient. A starting apiserver's 403 is another error once `/readyz` has shown the start, which can
+/// take 3 s.
 const FORBIDDEN_GRACE: Duration = Duration::from_secs(5);
 
 /// The retry policy of one startup. Resources that share it wait for a missing permission only once.

@@ -1,5 +1,8 @@
 //! Resources that weir is not authorized to read pass through until it is.
 
+use std::time::Duration;
+
+use tokio::time::sleep;
 use weir_sim::{PolicyRule, RequestFilter, RequestLine, Sim, User};
 
 use super::authorization::until;
@@ -76,4 +79,31 @@ async fn a_mirror_stops_when_weir_loses_its_permission() {
     let watch = world.client.watch(&from_now).await;
     assert_eq!(watch.answered_by(), "passed; not mirrored");
     world.client.get("/api/v1/pods?resourceVersion=0").await.assert_mirrored();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_mirror_outlasts_the_403_of_starting_apiservers_for_a_minute() {
+    for (seconds, is_kept) in [(50, true), (75, false)] {
+        let world = World::with(153, |settings| settings.mirrors = vec!["configmaps"]).await;
+        let maps = Selection::all(&world.collection("configmaps"));
+        let from_now = maps.path(&format!("watch=1&resourceVersion={}", world.head()));
+        let mut watch = world.client.watch(&from_now).await.assert_mirrored();
+        let instances = [0, 1].map(|index| world.sim.instance(index));
+        grant_to_weir(&world.sim, &[]);
+        for instance in &instances {
+            instance.set_failing_check(Some("poststarthook/rbac/bootstrap-roles"));
+            instance.end_streams();
+        }
+        sleep(Duration::from_secs(seconds)).await;
+        let read = world.client.get(&maps.path("resourceVersion=0")).await;
+        if !is_kept {
+            assert_eq!(read.answered_by(), "passed; not mirrored");
+            continue;
+        }
+        read.assert_mirrored();
+        world.sim.with_users(|users| users.set(WEIR, User::admin("weir")));
+        instances.iter().for_each(|instance| instance.set_failing_check(None));
+        let written = world.create("team-0", "after");
+        assert_eq!(watch.change().await.version.rv, written);
+    }
 }

@@ -82,8 +82,6 @@ enum ReadError {
     Gateway(StatusCode),
     #[error("this apiserver is not ready, and another one is")]
     NotReady,
-    #[error("this apiserver is starting")]
-    Starting,
     #[error("the list request timed out")]
     Timeout,
     #[error("an event is too large")]
@@ -352,7 +350,6 @@ async fn get(connection: &Connection, path: &str, accept: &'static str) -> Resul
     let response = connection.send(request).await?;
     match response.status() {
         StatusCode::OK => Ok(response.into_body()),
-        StatusCode::FORBIDDEN if connection.instance().is_restarting() => Err(ReadError::Starting),
         status => {
             let (head, body) = response.into_parts();
             let body = tokio::time::timeout(PAGE_TIMEOUT, Limited::new(body, MAX_BYTES).collect()).await;
