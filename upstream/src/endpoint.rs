@@ -130,10 +130,17 @@ impl Endpoint {
     }
 
     /// Records the response to `/readyz`, or the lack of one, and returns the new state.
-    pub(crate) fn record_readiness(&self, response: Option<&Response<bytes::Bytes>>) -> Readiness {
+    pub(crate) fn record_readiness(
+        &self,
+        response: Option<&Response<bytes::Bytes>>,
+        has_timed_out: bool,
+    ) -> Readiness {
         let is_responsive = self.has_responded_within(RESPONSE_INTERVAL);
         let mut readiness = lock(&self.readiness);
-        readiness.record(response, is_responsive, Instant::now());
+        match has_timed_out {
+            true => readiness.record_timeout(is_responsive, Instant::now()),
+            false => readiness.record(response, is_responsive, Instant::now()),
+        }
         readiness.state
     }
 

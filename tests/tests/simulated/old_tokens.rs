@@ -15,6 +15,7 @@ const LIST: &str = "/api/v1/namespaces/team-0/configmaps?resourceVersion=0";
 async fn start() -> World {
     let world = World::with(1_022, |settings| {
         settings.mirrors = vec!["configmaps", "pods"];
+        settings.has_relays = true;
         settings.before = define_rbac;
         settings.authorizers = UpstreamAuthorizers::Rbac;
     })
@@ -118,4 +119,18 @@ async fn a_token_works_while_its_check_is_slow_or_rejected() {
         poll(&pod, 2).await;
         assert!(checks_since(&world, mark) > 0, "{rejection:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_probe_without_a_response_is_no_restart() {
+    let world = start().await;
+    let _open = watch(&world, &world.add_pod_with_token("agent")).await;
+    poll(&world.client, 30).await;
+    let mark = world.mark();
+    world.cut(0);
+    world.until("a probe times out", || world.sees_instance_as(0, "not ready")).await;
+    world.heal(0);
+    poll(&world.client, 30).await;
+    assert!(world.sees_instance_as(0, "ready"));
+    assert_eq!(checks_since(&world, mark), 0);
 }

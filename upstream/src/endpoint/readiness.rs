@@ -84,6 +84,14 @@ impl ReadinessRecord {
         }
     }
 
+    /// Records a probe that has timed out on an open connection. One alone shows a slow apiserver or lost packets, and no
+    /// restart.
+    pub(crate) fn record_timeout(&mut self, is_responsive: bool, now: Instant) {
+        let awaits_start = self.awaits_start || self.down_at.is_some();
+        self.record(None, is_responsive, now);
+        self.awaits_start = awaits_start;
+    }
+
     /// Whether the apiserver responds, but is starting or stopping.
     pub(crate) fn is_starting(&self, now: Instant) -> bool {
         self.starting_since.is_some_and(|since| now - since < MAX_START_TIME)
@@ -181,6 +189,18 @@ mod tests {
                 status.map(|code: u16| Response::builder().status(code).body(Bytes::new()).unwrap());
             record.record(response.as_ref(), false, at(second));
             assert_eq!(record.restarted_at, restarted_at.map(at), "{second}");
+        }
+    }
+
+    #[test]
+    fn it_takes_two_timeouts_in_a_row_to_count_as_a_restart() {
+        let now = Instant::now();
+        let mut record = ReadinessRecord::default();
+        for (timeouts, restarted_at) in [(1, None), (1, None), (2, Some(now))] {
+            (0..timeouts).for_each(|_| record.record_timeout(false, now));
+            assert_eq!(record.state, Readiness::NotReady);
+            record.record(Some(&Response::default()), true, now);
+            assert_eq!(record.restarted_at, restarted_at);
         }
     }
 
