@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use weir_proxy::UpstreamAuthorizers;
-use weir_sim::RequestFilter;
+use weir_sim::{RequestFilter, RequestLine};
 
 use crate::client::Client;
 use crate::stream::{Event, WatchStream};
@@ -133,4 +133,23 @@ async fn one_probe_without_a_response_is_no_restart() {
     poll(&world.client, 30).await;
     assert!(world.sees_instance_as(0, "ready"));
     assert_eq!(checks_since(&world, mark), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_check_that_gets_403_keeps_the_authentication_and_is_repeated() {
+    let world = start().await;
+    let mut open = watch(&world, &world.add_pod_with_token("agent")).await;
+    poll(&world.client, 30).await;
+    restart(&world).await;
+    let mark = world.mark();
+    for index in 0..2 {
+        world.sim.instance(index).refuse(RequestFilter::verb("create"), 3, 403);
+    }
+    sleep(Duration::from_secs(60)).await;
+    let is_pods = |line: &RequestLine| line.uri.ends_with("reviews") && line.user != "admin";
+    let reviews: Vec<_> = world.since(mark).into_iter().filter(is_pods).collect();
+    assert!(reviews.iter().all(|line| line.uri.ends_with("/selfsubjectreviews")), "{reviews:#?}");
+    assert_eq!(reviews.iter().map(|line| line.code).collect::<Vec<_>>(), [403, 403, 403, 201]);
+    let written = world.create("team-0", "after");
+    assert_eq!(open.change().await.version.rv, written);
 }

@@ -48,6 +48,15 @@ impl ForbiddenWarning {
     }
 }
 
+/// What a lookup makes of a response that neither names the caller nor rejects its token, such as 403.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::auth) enum OnRefusal {
+    /// The caller has no identity from now on.
+    Record,
+    /// The lookup fails, and the last authentication stays.
+    Fail,
+}
+
 impl Authorizer {
     /// Sends an access review. A kubelet's permissions change with its pods, so its denials are not cached.
     pub(in crate::auth) async fn review(
@@ -156,7 +165,8 @@ impl Authorizer {
         caller: &Caller,
         max_age: Duration,
     ) -> Result<Arc<Authentication>, LookupFailed> {
-        self.authenticate_unless(caller_key, caller, |known| self.is_usable(caller_key, known, max_age)).await
+        let is_usable = |known: &Authentication| self.is_usable(caller_key, known, max_age);
+        self.authenticate_unless(caller_key, caller, is_usable, OnRefusal::Record).await
     }
 
     /// Authenticates a caller, unless `is_usable` accepts its last authentication.
@@ -165,6 +175,7 @@ impl Authorizer {
         caller_key: CallerKey,
         caller: &Caller,
         is_usable: impl FnOnce(&Authentication) -> bool + Send,
+        on_refusal: OnRefusal,
     ) -> Result<Arc<Authentication>, LookupFailed> {
         let token = match caller {
             Caller::Token(token) => token,
@@ -177,7 +188,9 @@ impl Authorizer {
             self.on_status(caller, response.status).await;
             let identity = match response.status {
                 status if status.is_success() => Identity::of_review(&response.body),
-                status if status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS => None,
+                StatusCode::UNAUTHORIZED => None,
+                StatusCode::TOO_MANY_REQUESTS => return Err(LookupFailed),
+                status if status.is_client_error() && on_refusal == OnRefusal::Record => None,
                 _ => return Err(LookupFailed),
             };
             Ok(Authentication::of_token(token, identity, sent_at))

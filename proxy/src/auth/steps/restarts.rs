@@ -5,6 +5,7 @@
 
 use tokio::time::Instant;
 
+use super::requests::OnRefusal;
 use crate::auth::Authorizer;
 use crate::auth::caller::Caller;
 use crate::auth::decisions::CallerKey;
@@ -30,11 +31,13 @@ impl Authorizer {
         }
     }
 
-    /// Authenticates a token, unless that was done since the last restart. A 401 ends its watches.
+    /// Authenticates a token, unless that was done since the last restart. A 401 ends its watches. Any other
+    /// error says nothing about the token, which stays due for a check.
     pub(in crate::auth) async fn check_token(&self, caller_key: CallerKey, caller: &Caller) {
         let restarted_at = self.upstream.restarted_at();
         let is_usable = |known: &Authentication| Some(known.sent_at) >= restarted_at;
-        if let Ok(authentication) = self.authenticate_unless(caller_key, caller, is_usable).await {
+        let checked = self.authenticate_unless(caller_key, caller, is_usable, OnRefusal::Fail).await;
+        if let Ok(authentication) = checked {
             self.grants.set_authentication(caller_key, authentication);
             self.reevaluate(caller_key, None);
         }
