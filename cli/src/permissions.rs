@@ -47,7 +47,7 @@ pub(crate) enum Need {
     ClientCertificates,
     /// Optional, and unused with `--upstream-authorizers none`.
     LocalAuthorization,
-    /// Optional, and used only with `--upstream-authorizers auto`.
+    /// Optional, and missed only with `--upstream-authorizers auto`.
     AutoAuthorizers,
 }
 

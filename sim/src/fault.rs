@@ -120,6 +120,8 @@ pub(crate) struct Rules {
     pub(crate) is_frozen: bool,
     /// The check of `/readyz` that fails.
     pub(crate) failing_check: Option<&'static str>,
+    /// The `authorization-mode` that `/flagz` shows. Without one, the path does not exist.
+    pub(crate) shown_authorizers: Option<&'static str>,
     /// Whether reviews wait, as for an admission webhook that hangs.
     pub(crate) holds_reviews: bool,
     /// Counts how often the open watches have been made to hang.

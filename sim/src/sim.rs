@@ -361,6 +361,11 @@ impl InstanceHandle {
         self.sim.with(|cluster| cluster.rules(self.id).failing_check = check);
     }
 
+    /// Makes the instance's `/flagz` show an `authorization-mode`, such as `Node,RBAC`. Its decisions do not change.
+    pub fn show_authorizers(&self, modes: &'static str) {
+        self.sim.with(|cluster| cluster.rules(self.id).shown_authorizers = Some(modes));
+    }
+
     /// Makes the instance's reviews wait, or lets them complete.
     pub fn hold_reviews(&self, is_held: bool) {
         self.sim.with(|cluster| cluster.rules(self.id).holds_reviews = is_held);

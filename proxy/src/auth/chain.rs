@@ -42,6 +42,8 @@ pub(super) enum Reason {
     Flag,
     /// `authorization-mode` in `/flagz` shows it.
     Flagz,
+    /// `/flagz` shows that the chain does not begin with all that `--upstream-authorizers` names.
+    Contradicted,
     /// An instance has not responded to `/flagz` yet.
     Unread,
     /// weir may not get `/flagz`.
@@ -123,6 +125,19 @@ impl Chain {
         }
     }
 
+    /// The part of a named chain that an instance's `/flagz` does not contradict.
+    pub(super) fn limit_to(self, shown: Self) -> Self {
+        let limited = Self {
+            has_node: self.has_node && shown.has_node,
+            has_rbac: self.has_rbac && shown.has_rbac,
+            ..self
+        };
+        if shown.reason != Reason::Flagz || limited == self {
+            return self;
+        }
+        Self { reason: Reason::Contradicted, ..limited }
+    }
+
     /// Whether weir may evaluate nothing.
     pub(super) fn is_none(self) -> bool {
         !self.has_node && !self.has_rbac
@@ -145,6 +160,7 @@ impl Reason {
         match self {
             Self::Flag => "flag",
             Self::Flagz => "flagz",
+            Self::Contradicted => "flagz_contradicts_flag",
             Self::Unread => "flagz_unread",
             Self::Forbidden => "flagz_forbidden",
             Self::Unsupported => "flagz_unsupported",
@@ -193,6 +209,23 @@ mod tests {
         ] {
             assert_eq!(Chain::of_flagz(body.as_bytes()), Chain::none(Reason::Unsupported), "{body}");
         }
+    }
+
+    #[test]
+    fn named_authorizers_count_unless_flagz_contradicts_them() {
+        let named = Chain::configured(UpstreamAuthorizers::NodeRbac);
+        for (shown, label, reason) in [
+            (chain("[Node,RBAC,Webhook]", ""), "Node,RBAC", Reason::Flag),
+            (chain("[]", "/etc/authorization.yaml"), "Node,RBAC", Reason::Flag),
+            (Chain::none(Reason::Unsupported), "Node,RBAC", Reason::Flag),
+            (chain("[Node,Webhook,RBAC]", ""), "Node", Reason::Contradicted),
+            (chain("[Webhook,Node,RBAC]", ""), "none", Reason::Contradicted),
+        ] {
+            let limited = named.limit_to(shown).limit_to(chain("[Node,RBAC]", ""));
+            assert_eq!((limited.label(), limited.reason), (label, reason), "{shown:?}");
+        }
+        let rbac = Chain::configured(UpstreamAuthorizers::Rbac);
+        assert_eq!(rbac.limit_to(chain("[Node,RBAC]", "")), rbac);
     }
 
     #[test]

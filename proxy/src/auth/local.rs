@@ -51,7 +51,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
-use tracing::info;
+use tracing::{info, warn};
 use weir_core::{GroupVersionResource, ObjectKey};
 
 use self::freshness::ProbeSchedule;
@@ -176,6 +176,11 @@ impl LocalAuthorizer {
     pub(super) fn log_chain(&self) {
         let chain = self.chain();
         info!(authorizers = chain.label(), reason = chain.reason.label(), "local authorization");
+        if chain.reason == Reason::Contradicted {
+            warn!(
+                "/flagz contradicts --upstream-authorizers; evaluating only the authorizers that both begin with"
+            );
+        }
     }
 
     /// Waits until the chain lets weir evaluate something.

@@ -114,6 +114,14 @@ fn readiness(sim: &Sim, id: InstanceId) -> Reply {
     }
 }
 
+fn flags(sim: &Sim, id: InstanceId) -> Reply {
+    let Some(modes) = sim.lock_cluster(|cluster| cluster.rules(id).shown_authorizers) else {
+        return Reply::not_found();
+    };
+    let flags = format!(r#"{{"authorization-config":"","authorization-mode":"[{modes}]"}}"#);
+    Reply::Text(200, "application/json", format!(r#"{{"kind":"Flagz","flags":{flags}}}"#))
+}
+
 impl AuthorizedRequest {
     /// Handles the request within its `timeout` parameter. Watches have their own timeout.
     async fn dispatch_with_timeout(self, route: Route, verb: &str) -> Reply {
@@ -137,6 +145,7 @@ impl AuthorizedRequest {
         match route {
             Route::Resource(target) => self.resource(target).await,
             Route::Version if is_get => discovery::version(&self),
+            Route::Flags if is_get => flags(&self.sim, self.id),
             Route::Health if is_get => Reply::Text(200, response::PLAIN, "ok".to_owned()),
             Route::CoreVersions if is_get => discovery::core_versions(&self),
             Route::Groups if is_get => discovery::groups(&self),

@@ -12,6 +12,8 @@ pub(crate) enum Route {
     Resource(Target),
     /// `/version`.
     Version,
+    /// `/flagz`.
+    Flags,
     /// `/healthz` or `/livez`.
     Health,
     /// `/api`.
@@ -63,6 +65,7 @@ impl Route {
         let segments: Vec<&str> = decoded.split('/').skip(1).collect();
         match segments[..] {
             ["version"] => Self::Version,
+            ["flagz"] => Self::Flags,
             ["healthz" | "livez"] => Self::Health,
             ["api"] => Self::CoreVersions,
             ["apis"] => Self::Groups,

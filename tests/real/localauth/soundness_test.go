@@ -24,9 +24,13 @@ func TestDenyingWebhookFirstInTheChain(t *testing.T) {
 	t.Parallel()
 	plane := startWithWebhook(t, "Webhook,Node,RBAC")
 	// RBAC allows both callers, and the webhook denies the second.
-	start := func(t *testing.T, namespace string, arguments ...string) (p proxy, path string, allowed, blocked caller) {
+	start := func(t *testing.T, namespace string, mayReadFlagz bool, arguments ...string) (p proxy, path string, allowed, blocked caller) {
 		w := newWorkload(t, plane, namespace)
-		p = w.startWeir(workloadMirrors, arguments...)
+		if mayReadFlagz {
+			p = w.startWeir(workloadMirrors, arguments...)
+		} else {
+			p = w.startWeirAs(w.tokenWithPrintedRoles(), workloadMirrors, arguments...)
+		}
 		name := accountUser(namespace, "agent")
 		allowed = p.caller(w.certificate(name))
 		p.awaitUpstream(allowed, w.settingsWatch())
@@ -34,7 +38,7 @@ func TestDenyingWebhookFirstInTheChain(t *testing.T) {
 	}
 
 	t.Run("auto turns the local authorizer off", func(t *testing.T) {
-		p, path, allowed, blocked := start(t, "automatic")
+		p, path, allowed, blocked := start(t, "automatic", true)
 		p.awaitReason("flagz")
 		p.assertReviewed(allowed, path, outcome.isServedByMirror)
 		p.assertReviewed(blocked, path, outcome.isRefused)
@@ -43,8 +47,15 @@ func TestDenyingWebhookFirstInTheChain(t *testing.T) {
 		}
 	})
 
+	t.Run("flagz overrules a false promise", func(t *testing.T) {
+		p, path, allowed, blocked := start(t, "overruled", true, "--upstream-authorizers", "Node,RBAC")
+		p.awaitReason("flagz_contradicts_flag")
+		p.assertReviewed(allowed, path, outcome.isServedByMirror)
+		p.assertReviewed(blocked, path, outcome.isRefused)
+	})
+
 	t.Run("the cross-check finds a false promise", func(t *testing.T) {
-		p, path, allowed, blocked := start(t, "promised", "--upstream-authorizers", "RBAC")
+		p, path, allowed, blocked := start(t, "promised", false, "--upstream-authorizers", "RBAC")
 		p.repeatUntil("a cross-check agrees", allowed, path, func() error {
 			if p.metrics()[crossChecksAgreed] == 0 {
 				return fmt.Errorf("none yet: %s", p.state())

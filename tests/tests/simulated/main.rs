@@ -41,6 +41,7 @@ mod memory;
 mod memory_pressure;
 mod metadata;
 mod mirror_lifecycle;
+mod named_authorizers;
 mod network;
 mod newer_upstream;
 mod nodes;

@@ -7,6 +7,11 @@ use crate::auth::local::InputState;
 const NAME_THEM: &str = "if the apiserver's authorizers begin with Node and RBAC, and no webhook precedes them, \
                          set --upstream-authorizers Node,RBAC";
 
+const CONTRADICTED: (&str, Option<&str>) = (
+    "/flagz shows that the apiserver's authorizers do not begin as --upstream-authorizers says",
+    Some("set --upstream-authorizers auto"),
+);
+
 /// The state of local authorization at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LocalVerdict {
@@ -71,6 +76,7 @@ impl LocalVerdict {
             ),
             InputState::Loading => ("the roles and their bindings have not been loaded yet", None),
             _ if self.chain.reason == Reason::Flag => ("--upstream-authorizers names the authorizers", None),
+            _ if self.chain.reason == Reason::Contradicted => CONTRADICTED,
             _ => ("/flagz shows the apiserver's authorizers", None),
         }
     }
@@ -80,6 +86,7 @@ fn explain_empty_chain(reason: Reason) -> (&'static str, Option<&'static str>) {
     match reason {
         Reason::Flag => ("--upstream-authorizers is none", None),
         Reason::Flagz => ("the apiserver's authorizers begin with neither Node nor RBAC", None),
+        Reason::Contradicted => CONTRADICTED,
         Reason::Unread => (
             "an apiserver has not responded to /flagz",
             Some("make every instance reachable, or remove it from --upstream"),

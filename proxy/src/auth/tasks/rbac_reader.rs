@@ -125,7 +125,7 @@ impl RbacReader {
     /// Runs until dropped.
     pub async fn run(self) {
         let is_auto = self.local().configured() == UpstreamAuthorizers::Auto;
-        if !is_auto {
+        if self.local().configured() == UpstreamAuthorizers::None {
             self.local().log_chain();
         }
         let mut backoff = Backoff::costly();

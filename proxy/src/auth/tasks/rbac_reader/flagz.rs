@@ -1,4 +1,7 @@
 //! Learns upstream's authorizer chain from `/flagz`, on each new connection and when an instance returns.
+//!
+//! With `auto`, weir evaluates only what every instance shows. Authorizers that the operator has named count unless an instance
+//! shows otherwise, since they are named for apiservers that show nothing.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -6,6 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use http::StatusCode;
+use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::{sleep, timeout};
 use weir_daemon::Retried;
@@ -26,10 +30,46 @@ impl RbacReader {
             self.local().set_chain(Chain::none(Reason::Http1));
             return std::future::pending().await;
         }
-        if configured != UpstreamAuthorizers::Auto {
-            self.local().set_chain(Chain::configured(configured));
-            return std::future::pending().await;
+        match configured {
+            UpstreamAuthorizers::None => std::future::pending().await,
+            UpstreamAuthorizers::Auto => self.follow_shown(connection).await,
+            UpstreamAuthorizers::Rbac | UpstreamAuthorizers::NodeRbac => {
+                self.follow_named(Chain::configured(configured), connection).await
+            }
         }
+    }
+
+    async fn follow_named(&self, named: Chain, connection: &Connection) -> Result<Infallible, ReadError> {
+        let apply = || {
+            let chain = self.chains.lock().values().copied().fold(named, Chain::limit_to);
+            self.local().set_chain(chain);
+        };
+        // The RBAC objects may arrive before the response.
+        self.local().set_chain(Chain::none(Reason::Unread));
+        let mut events = self.upstream.instance_events();
+        let mut backoff = Backoff::costly();
+        loop {
+            let own = self.read_and_keep(connection).await;
+            // Another instance may hang, and every read costs a review meanwhile.
+            apply();
+            let mut chains = self.read_others(connection).await;
+            apply();
+            chains.push(own);
+            let has = |reason| chains.iter().any(|chain| chain.reason == reason);
+            let delay = if has(Reason::Unread) {
+                backoff.next_delay()
+            } else if has(Reason::Forbidden) {
+                UNAVAILABLE_BACKOFF
+            } else {
+                backoff.reset();
+                Duration::MAX
+            };
+            // Either outcome is a reason to read again.
+            let _ = timeout(delay, until_instance_returns(&mut events)).await;
+        }
+    }
+
+    async fn follow_shown(&self, connection: &Connection) -> Result<Infallible, ReadError> {
         let mut backoff = Backoff::costly();
         let mut events = None;
         loop {
@@ -37,7 +77,7 @@ impl RbacReader {
             if !chain.is_none() {
                 // Subscribed first, so that no instance returns unnoticed after it has been read.
                 events.get_or_insert_with(|| self.upstream.instance_events());
-                chain = self.agree_with_others(chain, connection).await;
+                chain = self.read_others(connection).await.into_iter().fold(chain, Chain::agree);
             }
             self.local().set_chain(chain);
             let Some(events) = events.as_mut().filter(|_| !chain.is_none()) else {
@@ -50,25 +90,18 @@ impl RbacReader {
                 continue;
             };
             backoff.reset();
-            // An instance that is away decides nothing, but it may return with other flags.
-            loop {
-                match events.recv().await {
-                    Ok(InstanceEvent::Unavailable) => {}
-                    Ok(InstanceEvent::Ready(_)) | Err(RecvError::Lagged(_)) => break,
-                    Err(RecvError::Closed) => return std::future::pending().await,
-                }
-            }
+            until_instance_returns(events).await;
             self.local().set_chain(Chain::none(Reason::Unread));
         }
     }
 
-    /// The chain that all instances agree on, given that of the instance behind `connection`.
-    async fn agree_with_others(&self, own: Chain, connection: &Connection) -> Chain {
+    /// The chains of all instances but the one behind `connection`.
+    async fn read_others(&self, connection: &Connection) -> Vec<Chain> {
         let instances = self.upstream.instances();
         let others = instances.iter().filter(|instance| !Arc::ptr_eq(instance, connection.instance()));
         self.chains.lock().retain(|name, _| instances.iter().any(|instance| instance.name() == name));
         let reads: Vec<_> = others.map(|instance| self.chain_of(instance)).collect();
-        join_all(reads).await.into_iter().fold(own, Chain::agree)
+        join_all(reads).await
     }
 
     /// An instance's chain. One that is down keeps its last, since the monitor reports when it returns.
@@ -85,10 +118,25 @@ impl RbacReader {
 
     async fn read_and_keep(&self, connection: &Connection) -> Chain {
         let chain = read(connection).await;
-        if chain.reason != Reason::Unread {
-            self.chains.lock().insert(connection.instance().name().to_owned(), chain);
+        let name = connection.instance().name();
+        let mut chains = self.chains.lock();
+        // A 403 must not make weir forget a webhook that it has seen.
+        let is_hidden = chain.reason == Reason::Forbidden && chains.contains_key(name);
+        if chain.reason != Reason::Unread && !is_hidden {
+            chains.insert(name.to_owned(), chain);
         }
         chain
+    }
+}
+
+/// An instance that is away decides nothing, but it may return with other flags.
+async fn until_instance_returns(events: &mut Receiver<InstanceEvent>) {
+    loop {
+        match events.recv().await {
+            Ok(InstanceEvent::Unavailable) => {}
+            Ok(InstanceEvent::Ready(_)) | Err(RecvError::Lagged(_)) => return,
+            Err(RecvError::Closed) => return std::future::pending().await,
+        }
     }
 }
 
