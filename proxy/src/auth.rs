@@ -190,6 +190,11 @@ impl Authorizer {
         }
     }
 
+    /// The value of `--upstream-authorizers`.
+    pub fn upstream_authorizers(&self) -> UpstreamAuthorizers {
+        self.local.configured()
+    }
+
     /// Whether local authorization is on, and why not. It changes only while an [`RbacReader`] runs.
     pub fn local_verdict(&self) -> LocalVerdict {
         LocalVerdict::new(self.local.chain(), self.local.rbac_state(Instant::now()))

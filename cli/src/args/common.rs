@@ -207,6 +207,11 @@ impl PeerArguments {
         )))
     }
 
+    /// Whether the flags give neither certificates nor the permission to do without.
+    pub(crate) fn lacks_certificates(&self) -> bool {
+        self.peer_ca.is_none() && !self.peer_plaintext
+    }
+
     /// The peer TLS files, if they are configured.
     pub(crate) fn files(self) -> Option<PeerFiles> {
         Some(PeerFiles { ca: self.peer_ca?, certificate: self.peer_cert?, key: self.peer_key? })

@@ -313,7 +313,7 @@ impl DevArguments {
             duration_flag("--recheck-interval", authorization.recheck_interval),
             duration_flag("--recheck-limit", authorization.recheck_limit),
             ["--recheck-rate".to_owned(), authorization.recheck_rate.to_string()],
-            authorizers_flag(authorization.upstream_authorizers),
+            ["--upstream-authorizers".to_owned(), authorization.upstream_authorizers.to_string()],
         ];
         let proof_flag = proof_limit.map(|limit| duration_flag("--proof-limit", limit));
         let siblings_flag =
@@ -343,16 +343,6 @@ impl DevArguments {
                 .collect(),
         }
     }
-}
-
-fn authorizers_flag(authorizers: UpstreamAuthorizers) -> [String; 2] {
-    let value = match authorizers {
-        UpstreamAuthorizers::None => "none",
-        UpstreamAuthorizers::Rbac => "RBAC",
-        UpstreamAuthorizers::NodeRbac => "Node,RBAC",
-        UpstreamAuthorizers::Auto => "auto",
-    };
-    ["--upstream-authorizers", value].map(str::to_owned)
 }
 
 /// Prints example commands to run in another terminal.

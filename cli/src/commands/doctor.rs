@@ -23,6 +23,7 @@ use clap::{Arg, Args, ValueEnum};
 use rustls_pki_types::ServerName;
 use weir_daemon::Lifecycle;
 use weir_daemon::reload::ReloadMetrics;
+use weir_proxy::UpstreamAuthorizers;
 use weir_upstream::Upstream;
 
 use self::certificates::Files;
@@ -31,8 +32,10 @@ use self::cluster::Cluster;
 use self::permissions::Needs;
 use self::report::{Check, Outcome, Report};
 use self::routing::Routing;
+use self::running::Running;
 use super::serve::ServeArguments;
 use crate::args::common::{PeerArguments, UpstreamArguments};
+use crate::args::listen::ListenArguments;
 use crate::args::tls::TlsArguments;
 use crate::error::CliError;
 use crate::output::{self, OutputFormat};
@@ -50,7 +53,7 @@ Examples:
     --server-name weir.weir.svc -o json";
 
 /// The flags of `weir serve` that no check depends on. They are accepted, but left out of the help.
-const UNCHECKED: [&str; 27] = [
+const UNCHECKED: [&str; 26] = [
     "access_log",
     "audit_log_maxbackup",
     "audit_log_maxsize",
@@ -68,7 +71,6 @@ const UNCHECKED: [&str; 27] = [
     "max_connections",
     "max_event_delay",
     "memory_limit",
-    "peer_plaintext",
     "proof_limit",
     "recheck_interval",
     "recheck_limit",
@@ -122,6 +124,7 @@ pub(crate) async fn doctor(arguments: DoctorArguments) -> Result<(), CliError> {
     let mut configuration = vec![credentials];
     configuration.extend(upstream.as_ref().and_then(|own| enable_front_proxy(own, &listen.tls, &lifecycle)));
     configuration.extend(serves_clients.then(|| certificates::check_listener(&listen)));
+    let lacks_peer_certificates = role != ProcessRole::Serve && peers.lacks_certificates();
     let peers = peers.files();
     configuration.extend(peers.clone().map(|files| certificates::check_peer_role(files, role)));
     report.add("configuration", configuration);
@@ -140,10 +143,15 @@ pub(crate) async fn doctor(arguments: DoctorArguments) -> Result<(), CliError> {
     };
     let cluster = upstream.as_ref().zip(session.as_ref());
     let cluster = cluster.map(|(upstream, session)| Cluster { upstream, session, is_in_cluster });
+    let running = Box::pin(Running::check(cluster.as_ref(), listen.common.admin, is_in_cluster)).await;
+    // Nobody repeats a running process's flags for the doctor.
+    let is_running = running.is_found() && (is_in_cluster || listen.common.admin.is_some());
+    certificate_checks
+        .extend((lacks_peer_certificates && !is_running).then(certificates::missing_peer_files));
     if let Some(cluster @ &Cluster { upstream, session, .. }) = cluster.as_ref() {
         let scope = Box::pin(resources::check(upstream, &listen, serves_clients, &mut report)).await;
         let is_weir = is_in_cluster || role != ProcessRole::Serve || !scope.has_built_in;
-        let authorizers = listen.authorization.upstream_authorizers;
+        let authorizers = authorizers_to_check(&listen, (is_running || !is_weir).then_some(&running));
         let has_client_ca = listen.tls.client_ca_file.is_some();
         let needs = Needs { scope, role, authorizers, has_client_ca, discovers_apiservers, tick: feeds.tick };
         if listen.common.admin.is_none() && (is_in_cluster || !is_weir) {
@@ -162,11 +170,18 @@ pub(crate) async fn doctor(arguments: DoctorArguments) -> Result<(), CliError> {
     report.add("certificates", certificate_checks);
     report.add("local-authorization", local_checks);
     report.add("routing", routing_checks);
-    report
-        .add("running", Box::pin(running::check(cluster.as_ref(), listen.common.admin, is_in_cluster)).await);
+    report.add("running", running.checks);
     report.add("chart", chart.checks);
     report.add("nodes", node_checks);
     print(&report, format)
+}
+
+/// The doctor's own `--upstream-authorizers`, or in place of its default the value of the weir that it checks.
+fn authorizers_to_check(listen: &ListenArguments, checked: Option<&Running>) -> UpstreamAuthorizers {
+    match listen.authorization.upstream_authorizers {
+        UpstreamAuthorizers::Auto => checked.and_then(Running::authorizers).unwrap_or_default(),
+        named => named,
+    }
 }
 
 /// A running weir can be checked without a cluster, as that of `weir dev` must be.

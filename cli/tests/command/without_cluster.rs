@@ -128,3 +128,35 @@ fn doctor_needs_no_kubeconfig_for_a_weir_that_runs() {
         assert!(code == Some(1) && report.contains("credentials cannot be loaded"), "{flags:?}: {report}");
     }
 }
+
+#[test]
+fn doctor_warns_of_a_shard_node_or_proxy_without_peer_certificates() {
+    let unreachable = Unreachable::new("doctor-peers");
+    for (flags, expected) in [
+        (&["--role", "shard"][..], true),
+        (&["--role", "proxy"], true),
+        (&["--role", "proxy", "--peer-plaintext"], false),
+        (&[], false),
+    ] {
+        let (_, report, _) = weir(&[&["doctor", "--kubeconfig", unreachable.path()][..], flags].concat());
+        assert_eq!(report.contains("‼ there are no peer certificates"), expected, "{flags:?}: {report}");
+    }
+}
+
+#[test]
+fn doctor_checks_local_authorization_with_the_flag_of_the_weir_that_runs() {
+    let flags = ["--pods", "10", "--admin", "127.0.0.1:0", "--upstream-authorizers", "Node,RBAC"];
+    let mut running = Running::start("doctor-authorizers", &flags);
+    let admin = running.line().strip_prefix("admin: http://").unwrap().trim_end().to_owned();
+    running.ready();
+    let kubeconfig = running.directory.join("kubeconfig");
+    let doctor = ["doctor", "--mirror", "pods", "--kubeconfig", kubeconfig.to_str().unwrap()];
+    for (flags, expected) in [
+        (&["--admin", &admin][..], "is on: --upstream-authorizers names the authorizers (Node,RBAC)"),
+        (&["--admin", &admin, "--upstream-authorizers", "none"], "is off: --upstream-authorizers is none"),
+        (&[], "is off: the apiserver does not serve /flagz"),
+    ] {
+        let (_, report, _) = weir(&[&doctor[..], flags].concat());
+        assert!(report.contains(&format!("local authorization {expected}")), "{flags:?}: {report}");
+    }
+}

@@ -4,6 +4,7 @@
 //! unless another authorizer precedes them.
 
 use std::collections::HashMap;
+use std::fmt;
 use std::str::FromStr;
 
 use serde::Deserialize;
@@ -77,6 +78,17 @@ impl FromStr for UpstreamAuthorizers {
             "Node,RBAC" => Ok(Self::NodeRbac),
             _ => Err(InvalidUpstreamAuthorizers),
         }
+    }
+}
+
+impl fmt::Display for UpstreamAuthorizers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Auto => "auto",
+            Self::None => "none",
+            Self::Rbac => "RBAC",
+            Self::NodeRbac => "Node,RBAC",
+        })
     }
 }
 

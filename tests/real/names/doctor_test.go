@@ -132,7 +132,7 @@ func TestDoctorChecksOnlyWhatTheRoleNeeds(t *testing.T) {
 	}
 	grant(t, user, "shard", append(printed["weir:shard"].Rules, printed["weir:mirrored"].Rules...)...)
 	config := kubeconfig(t, user)
-	shard := doctor(t, config, "--role", "shard")
+	shard := doctor(t, config, "--role", "shard", "--peer-plaintext")
 	shard.expectOnlySuccess(t)
 	shard.expect(t, "success", "in networking.k8s.io", "")
 	doctor(t, config, "--role", "shard", "--mirror", "cm", "--tick", "default").expect(t, "warning", "patch weir-tick", "--tick")

@@ -79,6 +79,14 @@ pub(super) fn check_listener(listen: &ListenArguments) -> Check {
     }
 }
 
+/// The warning for a shard node or proxy without peer certificates. It is no failure, since the doctor is also run with
+/// `--role` alone, for the permissions.
+pub(super) fn missing_peer_files() -> Check {
+    Check::new("there are peer certificates")
+        .warn("there are no peer certificates", "weir shard and weir proxy do not start without them")
+        .with_remedy("create them with `weir certs`, and pass --peer-ca, --peer-cert and --peer-key")
+}
+
 /// Loads the peer files, whose certificate must be for `role`.
 pub(super) fn check_peer_role(files: PeerFiles, role: ProcessRole) -> Check {
     let description = "the peer certificate fits the role";

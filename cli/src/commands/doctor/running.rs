@@ -11,6 +11,7 @@ use std::time::SystemTime;
 
 use futures_util::{StreamExt, stream};
 use serde_json::Value;
+use weir_proxy::UpstreamAuthorizers;
 
 use self::release::Release;
 use super::certificates::check_period;
@@ -28,40 +29,65 @@ struct Process {
     status: StatusReport,
 }
 
-/// Checks the process at `admin`, or else the chart's pods. A pod that cannot list those checks its own process.
-pub(super) async fn check(
-    cluster: Option<&Cluster<'_>>,
-    admin: Option<SocketAddr>,
-    is_in_cluster: bool,
-) -> Vec<Check> {
-    if let Some(cluster) = cluster.filter(|_| admin.is_none()) {
-        match Box::pin(check_pods(cluster)).await {
-            Ok(checks) => return checks,
-            // The checks of routing report a missing permission.
-            Err(error) if is_in_cluster || error.status() == Some(http::StatusCode::FORBIDDEN) => {}
-            Err(error) => return vec![unchecked(causes(&error))],
+/// The processes that have answered, and their checks.
+#[derive(Default)]
+pub(super) struct Running {
+    processes: Vec<Process>,
+    pub(super) checks: Vec<Check>,
+}
+
+impl Running {
+    /// Checks the process at `admin`, or else the chart's pods. A pod that cannot list those checks its own process.
+    pub(super) async fn check(
+        cluster: Option<&Cluster<'_>>,
+        admin: Option<SocketAddr>,
+        is_in_cluster: bool,
+    ) -> Self {
+        if let Some(cluster) = cluster.filter(|_| admin.is_none()) {
+            match Box::pin(check_pods(cluster)).await {
+                Ok(running) => return running,
+                // The checks of routing report a missing permission.
+                Err(error) if is_in_cluster || error.status() == Some(http::StatusCode::FORBIDDEN) => {}
+                Err(error) => return Self::unchecked(causes(&error)),
+            }
         }
+        let own = is_in_cluster.then_some((Ipv4Addr::LOCALHOST, CHART_ADMIN_PORT).into());
+        let Some(address) = admin.or(own).map(admin_client::address_of) else { return Self::default() };
+        let status: StatusReport = match admin_client::fetch(&address, "/status").await {
+            Ok(status) => status,
+            // The command line may not have been started yet.
+            Err(admin_client::FetchError::Connect(..)) if admin.is_some() => return Self::default(),
+            Err(error) => return Self::unchecked(error),
+        };
+        let lacks_nodes = status.role.as_str() == "proxy";
+        let processes = vec![Process { name: address.to_string(), status }];
+        let mut checks = check_processes(&processes, cluster, cluster.and_then(Cluster::own_namespace)).await;
+        if lacks_nodes {
+            let check = unchecked("a proxy does not know the certificates and the memory of the shard nodes");
+            checks.push(check.with_remedy(if is_in_cluster {
+                AS_ADMINISTRATOR
+            } else {
+                "run the doctor with the --admin of each"
+            }));
+        }
+        Self { processes, checks }
     }
-    let own = is_in_cluster.then_some((Ipv4Addr::LOCALHOST, CHART_ADMIN_PORT).into());
-    let Some(address) = admin.or(own).map(admin_client::address_of) else { return Vec::new() };
-    let status: StatusReport = match admin_client::fetch(&address, "/status").await {
-        Ok(status) => status,
-        // The command line may not have been started yet.
-        Err(admin_client::FetchError::Connect(..)) if admin.is_some() => return Vec::new(),
-        Err(error) => return vec![unchecked(error)],
-    };
-    let lacks_nodes = status.role.as_str() == "proxy";
-    let processes = [Process { name: address.to_string(), status }];
-    let mut checks = check_processes(&processes, cluster, cluster.and_then(Cluster::own_namespace)).await;
-    if lacks_nodes {
-        let check = unchecked("a proxy does not know the certificates and the memory of the shard nodes");
-        checks.push(check.with_remedy(if is_in_cluster {
-            AS_ADMINISTRATOR
-        } else {
-            "run the doctor with the --admin of each"
-        }));
+
+    fn unchecked(cause: impl Display) -> Self {
+        Self { processes: Vec::new(), checks: vec![unchecked(cause)] }
     }
-    checks
+
+    pub(super) fn is_found(&self) -> bool {
+        !self.processes.is_empty()
+    }
+
+    /// The `--upstream-authorizers` of the processes that serve clients, if they agree.
+    pub(super) fn authorizers(&self) -> Option<UpstreamAuthorizers> {
+        let reports = self.processes.iter().filter_map(|process| process.status.local_authorization.as_ref());
+        let mut values = reports.filter_map(|report| report.configured.as_ref()?.as_str().parse().ok());
+        let first: UpstreamAuthorizers = values.next()?;
+        values.all(|other| other == first).then_some(first)
+    }
 }
 
 /// Whether a weir runs at `admin`.
@@ -71,14 +97,14 @@ pub(super) async fn responds(admin: Option<SocketAddr>) -> bool {
 }
 
 /// A namespace holds one release.
-async fn check_pods(cluster: &Cluster<'_>) -> Result<Vec<Check>, ReadError> {
+async fn check_pods(cluster: &Cluster<'_>) -> Result<Running, ReadError> {
     let path = match cluster.release_namespace() {
         Some(namespace) => format!("/api/v1/namespaces/{namespace}/pods"),
         None => "/api/v1/pods".to_owned(),
     };
     let mut pods = cluster.list(&path, OF_WEIR).await?;
     pods.retain(runs_weir);
-    let mut checks = Vec::new();
+    let mut running = Running::default();
     for pods in pods.chunk_by(|one, next| objects::namespace(one) == objects::namespace(next)) {
         let namespace = objects::namespace(&pods[0]);
         let reports = stream::iter(pods).map(|pod| cluster.report(pod, "/status")).buffered(CONCURRENT_READS);
@@ -92,13 +118,14 @@ async fn check_pods(cluster: &Cluster<'_>) -> Result<Vec<Check>, ReadError> {
                 Err(error) => failures.push(causes(&error)),
             }
         }
-        checks.extend(check_processes(&processes, Some(cluster), Some(namespace)).await);
+        running.checks.extend(check_processes(&processes, Some(cluster), Some(namespace)).await);
+        running.processes.extend(processes);
         if !failures.is_empty() {
             let check = unchecked(some_of(&failures));
-            checks.push(check.with_remedy(cluster.admin_port_remedy()));
+            running.checks.push(check.with_remedy(cluster.admin_port_remedy()));
         }
     }
-    Ok(checks)
+    Ok(running)
 }
 
 fn unchecked(cause: impl Display) -> Check {
