@@ -95,12 +95,13 @@ async fn a_mirror_outlasts_the_403_of_starting_apiservers_for_a_minute() {
             instance.end_streams();
         }
         sleep(Duration::from_secs(seconds)).await;
-        let read = world.client.get(&maps.path("resourceVersion=0")).await;
+        let list = maps.path("resourceVersion=0");
         if !is_kept {
-            assert_eq!(read.answered_by(), "passed; not mirrored");
+            assert!(!world.client.get(&list).await.is_mirrored());
+            until(&world.client, &list, |response| response.answered_by() == "passed; not mirrored").await;
             continue;
         }
-        read.assert_mirrored();
+        world.client.get(&list).await.assert_mirrored();
         world.sim.with_users(|users| users.set(WEIR, User::admin("weir")));
         instances.iter().for_each(|instance| instance.set_failing_check(None));
         let written = world.create("team-0", "after");

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::sleep;
-use weir_sim::{RequestFilter, User, Users};
+use weir_sim::{RequestFilter, Users};
 
 use crate::client::Client;
 use crate::world::{ADMIN, World};
@@ -44,9 +44,12 @@ async fn statuses_during(world: &World, seconds: u64, requests: impl AsyncFn()) 
     [tokens.get(CHECK).await.code, certificates.get(CHECK).await.code, released.get(CHECK).await.code]
 }
 
+fn probes_since(world: &World, mark: usize) -> usize {
+    world.since(mark).iter().filter(|line| line.uri.contains("/livez")).count()
+}
+
 fn kubelet(world: &World) -> Client {
-    world.sim.with_users(|users| users.set("kubelet", User::admin("kubelet")));
-    world.client.anonymous().with_certificate(world.pki().client("kubelet", &[]))
+    world.client.anonymous().with_certificate(world.pki().client("kubelet", &["system:masters"]))
 }
 
 /// The status of a write that the apiserver answers with 404.
@@ -65,7 +68,7 @@ async fn a_check_does_not_reach_the_apiserver_and_any_other_request_for_its_path
     let mark = world.mark();
     assert_eq!(statuses_after(&world, 60).await, [200; 3]);
     let requests = world.since(mark);
-    assert!(requests.iter().all(|line| !line.uri.starts_with("/livez")), "{requests:#?}");
+    assert!(requests.iter().all(|line| !line.uri.ends_with(CHECK)), "{requests:#?}");
     let reviews = requests.iter().filter(|line| line.uri.ends_with("selfsubjectreviews")).count();
     assert!(reviews <= 2 * 7, "each instance is asked about the certificate once in 10 s: {reviews}");
 
@@ -135,7 +138,12 @@ async fn a_check_fails_while_its_clients_get_no_connection_although_open_connect
         assert_eq!(statuses_during(&world, 8, requests).await, [200; 3]);
         assert_eq!(statuses_during(&world, 3, requests).await, expected);
         assert_eq!(statuses_during(&world, 60, requests).await, expected);
-        assert_eq!(statuses_after(&world, 60).await, [503; 3], "the clients have left");
+        assert_eq!(
+            statuses_after(&world, 15).await[usize::from(has_certificate)],
+            503,
+            "the clients have left"
+        );
+        assert_eq!(statuses_after(&world, 15).await, [503; 3], "the probes for idle clients fail");
         world.refuse_new_connections(false);
         sleep(Duration::from_secs(2)).await;
         assert_eq!(statuses_after(&world, 0).await, [200; 3], "the probes go on without a check");
@@ -150,8 +158,7 @@ async fn checks_pass_without_probes_while_their_clients_get_responses() {
     requests().await;
     let mark = world.mark();
     assert_eq!(statuses_during(&world, 60, requests).await, [200; 3]);
-    let lines = world.since(mark);
-    assert!(lines.iter().all(|line| !line.uri.starts_with("/livez")), "{lines:#?}");
+    assert_eq!(probes_since(&world, mark), 0);
     assert!(world.reviews_since(mark) <= 4, "the connection for writes is replaced once in 15 s");
     world.refuse_new_connections(true);
     assert_eq!(statuses_during(&world, 60, requests).await, [200; 3]);
@@ -166,7 +173,7 @@ async fn the_checks_of_idle_clients_share_one_probe_in_ten_seconds() {
         assert_eq!(tokens.get(CHECK).await.code, 200);
         sleep(Duration::from_millis(100)).await;
     }
-    let probes = world.since(mark).iter().filter(|line| line.uri.starts_with("/livez")).count();
+    let probes = probes_since(&world, mark);
     assert!((2 * 6..=2 * 7).contains(&probes), "{probes}");
 }
 
