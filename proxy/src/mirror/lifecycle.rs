@@ -198,7 +198,7 @@ impl Mirrors {
             is_suspended: &entry.is_suspended,
             source,
             fanout,
-            probe: &self.probe,
+            upstream: &self.upstream,
         }
     }
 
