@@ -382,7 +382,7 @@ impl InstanceHandle {
         self.sim.with(|cluster| cluster.rules(self.id).has_early_bookmarks = is_early);
     }
 
-    /// Makes a gateway answer every new request for the instance with this status and an HTML page, or ends
+    /// Makes a gateway answer every new request for the instance with an error of its own, or ends
     /// that.
     pub fn set_gateway_status(&self, status: Option<StatusCode>) {
         self.sim.with(|cluster| cluster.rules(self.id).gateway_status = status);

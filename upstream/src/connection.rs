@@ -6,7 +6,7 @@
 //! extensions, which works in both cases.
 
 use std::{
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, atomic::Ordering},
     time::Duration,
 };
 
@@ -20,6 +20,7 @@ use weir_core::SourceId;
 use crate::{
     credentials::{Fingerprint, ReloadCause, TlsIdentity},
     error::{ConnectError, Retired, SendError},
+    gateway,
     instance::Instance,
     metrics::Purpose,
     request::{RequestBody, full, path_of},
@@ -192,7 +193,18 @@ impl Connection {
         if response.status() == StatusCode::FORBIDDEN && !is_probe && self.instance.is_restarting() {
             return Err(SendError::Starting);
         }
+        if response.status().is_success() {
+            let has_audit_id = gateway::has_audit_id(response.headers());
+            self.instance.endpoint.expects_audit_id.store(has_audit_id, Ordering::Relaxed);
+        }
         Ok(response)
+    }
+
+    /// Whether an error would say something about a resource or a permission, but comes from a gateway in front of the
+    /// apiserver.
+    pub fn is_gateway_refusal(&self, status: StatusCode, headers: &HeaderMap, body: &[u8]) -> bool {
+        let expects_audit_id = self.instance.endpoint.expects_audit_id.load(Ordering::Relaxed);
+        gateway::is_refusal(status, headers, body, expects_audit_id)
     }
 
     async fn send_with_reload(&self, request: &Request<Bytes>) -> Result<Response<Incoming>, SendError> {

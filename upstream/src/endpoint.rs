@@ -51,6 +51,8 @@ pub(crate) struct Endpoint {
     rejects_front_proxy: AtomicBool,
     /// Whether weir's own credentials got 401, and no request with them has succeeded since.
     is_unauthorized: AtomicBool,
+    /// False if the last successful response to one of weir's own requests lacked `Audit-Id`.
+    pub(crate) expects_audit_id: AtomicBool,
 }
 
 /// Consecutive failures to connect.
@@ -81,6 +83,7 @@ impl Endpoint {
             reachability: Default::default(),
             rejects_front_proxy: AtomicBool::new(false),
             is_unauthorized: AtomicBool::new(false),
+            expects_audit_id: AtomicBool::new(true),
         }
     }
 

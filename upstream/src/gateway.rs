@@ -1,8 +1,8 @@
 //! Tells an apiserver's responses from those of a gateway in front of it.
 //!
 //! An ingress that has lost its route responds with 404, and a firewall with 403. Taken at their word, they would say
-//! that a resource or a permission is gone. An apiserver puts `Audit-Id` on every response, and most of its errors are
-//! a `Status`. Either is accepted, since a gateway may drop the header.
+//! that a resource or a permission is gone. An apiserver puts `Audit-Id` on every response. Behind a gateway that drops the
+//! header, a `Status` is accepted instead. Otherwise it is not, since gateways such as Teleport write their own.
 
 use http::{HeaderMap, Response, StatusCode};
 use serde::Deserialize;
@@ -24,13 +24,18 @@ pub(crate) fn lacks_backend<B>(response: &Response<B>) -> bool {
 }
 
 /// Whether an error would say something about a resource, but does not come from an apiserver. A gateway's 401, 429 and
-/// 5xx mean what the apiserver's do.
-pub fn is_gateway_refusal(status: StatusCode, headers: &HeaderMap, body: &[u8]) -> bool {
+/// 5xx mean what the apiserver's do. `expects_audit_id` tells whether the header arrives with successful responses.
+pub(crate) fn is_refusal(
+    status: StatusCode,
+    headers: &HeaderMap,
+    body: &[u8],
+    expects_audit_id: bool,
+) -> bool {
     let is_status = || serde_json::from_slice(body).is_ok_and(|Typed { kind }| kind == "Status");
     status.is_client_error()
         && !matches!(status, StatusCode::UNAUTHORIZED | StatusCode::TOO_MANY_REQUESTS)
         && !has_audit_id(headers)
-        && !is_status()
+        && (expects_audit_id || !is_status())
 }
 
 pub(crate) fn has_audit_id(headers: &HeaderMap) -> bool {
@@ -57,8 +62,8 @@ mod tests {
             let response = Response::builder().status(code);
             let response = if has_audit_id { response.header("audit-id", "1") } else { response };
             let response = response.body(()).unwrap();
-            let is_refusal = is_gateway_refusal(response.status(), response.headers(), body.as_bytes());
-            assert_eq!(is_refusal, expected, "{code} {body}");
+            let is_gateways = is_refusal(response.status(), response.headers(), body.as_bytes(), false);
+            assert_eq!(is_gateways, expected, "{code} {body}");
             assert_eq!(is_from_apiserver(&response), has_audit_id || !matches!(code, 404 | 503), "{code}");
         }
     }

@@ -67,7 +67,6 @@ pub use endpoint::readiness::Readiness;
 pub use error::Retired;
 pub use forward::review::REVIEW_TIMEOUT;
 pub use forward::shard_check::{MustBeFiltered, SelectorIgnored};
-pub use gateway::is_gateway_refusal;
 pub use identity::is_respelled_jwt;
 pub use pool::class::is_long_running;
 pub use server_headers::{ServerClock, ServerHeaders};

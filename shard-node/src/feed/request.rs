@@ -9,7 +9,7 @@ use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use serde::Deserialize;
 use weir_proto::limits::MAX_OBJECT_BYTES;
-use weir_upstream::{Connection, Purpose, SendError, is_gateway_refusal};
+use weir_upstream::{Connection, Purpose, SendError};
 
 /// The size limit of responses that are read whole: discovery, single objects and errors. After a reconnect a
 /// feed reads its newest object in a list, so this is the largest object and 1 MiB for the list around it.
@@ -159,7 +159,8 @@ async fn send(
     let seconds = headers.get(header::RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
     let retry_after = Duration::from_secs(seconds.unwrap_or_default());
     let body = collect_body(path, response).await.unwrap_or_default();
-    let (status, ErrorStatus { reason, message }) = if is_gateway_refusal(status, &headers, &body) {
+    let (status, ErrorStatus { reason, message }) = if connection.is_gateway_refusal(status, &headers, &body)
+    {
         // It counts as a 502, so that nobody takes it to mean that the resource is gone or forbidden.
         let message = format!("something in front of the apiserver has responded with {status}");
         (StatusCode::BAD_GATEWAY, ErrorStatus { reason: "BadGateway".to_owned(), message })

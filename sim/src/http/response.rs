@@ -93,11 +93,13 @@ impl ResponseContext {
     }
 }
 
-/// A gateway's own error, which has no `Audit-Id`.
+/// A gateway's own error, which has no `Audit-Id`. It is a `Status`, as Teleport's are.
 pub(super) fn gateway_page(status: StatusCode) -> Response<Body> {
-    let mut response = Response::new(body::lines(format!("<html><h1>{status}</h1></html>\n")));
+    let code = status.as_u16();
+    let page = format!(r#"{{"kind":"Status","apiVersion":"v1","status":"Failure","code":{code}}}"#);
+    let mut response = Response::new(body::lines(page + "\n"));
     *response.status_mut() = status;
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/html"));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(JSON));
     response
 }
 

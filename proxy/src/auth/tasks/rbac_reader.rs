@@ -30,7 +30,7 @@ use tracing::{debug, info, warn};
 use weir_core::{RequestTarget, ResourceVersion};
 use weir_daemon::Retried;
 use weir_daemon::backoff::Backoff;
-use weir_upstream::{BoxError, ConnectError, Connection, Role, SendError, Upstream, is_gateway_refusal};
+use weir_upstream::{BoxError, ConnectError, Connection, Role, SendError, Upstream};
 
 use self::watch::Silences;
 use crate::auth::Authorizer;
@@ -354,7 +354,7 @@ async fn get(connection: &Connection, path: &str, accept: &'static str) -> Resul
             let (head, body) = response.into_parts();
             let body = tokio::time::timeout(PAGE_TIMEOUT, Limited::new(body, MAX_BYTES).collect()).await;
             let body = body.ok().and_then(Result::ok).map(Collected::to_bytes).unwrap_or_default();
-            let is_gateway = is_gateway_refusal(status, &head.headers, &body);
+            let is_gateway = connection.is_gateway_refusal(status, &head.headers, &body);
             Err(if is_gateway { ReadError::Gateway(status) } else { ReadError::Status(status) })
         }
     }
