@@ -1,8 +1,8 @@
 //! Shard node startup: loads the configured mirrors and those that replicas have.
 //!
-//! The node is ready when all of them have content. A replica that cannot be copied, or a replica's mirror
-//! that upstream no longer serves, delays readiness only for a bounded time. So does a configured resource that
-//! weir may not read.
+//! The node is ready when all of them have content or are refused. A rollout or an eviction stops the replica once this node
+//! is ready, and a mirror that is not copied by then is lost. So the node waits for as long as a replica has such a mirror.
+//! A configured resource that weir may not read delays readiness only for a bounded time.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,14 +20,14 @@ use weir_proto::session::UnmirroredReason;
 use super::Host;
 use crate::feed_registry::FeedStartError;
 use crate::feed_registry::configured::{self, StartupRetries};
+use crate::peers::WindowRequestError;
 use crate::refusal::Refusal;
 use weir_core::policy::Preload;
 
-/// How long startup waits to learn which mirrors the replicas have.
-const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long it waits for the copies. A rollout or an eviction stops the replica once this node is ready, and a mirror
-/// that is not copied by then costs the apiserver a list.
-const COPY_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long startup waits for the members' names, and for a node that hangs and may be a replica.
+const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long it waits for the copies before it asks whether the replicas still have the mirrors.
+const COPY_INTERVAL: Duration = Duration::from_secs(120);
 
 impl Host {
     /// Starts the initial mirrors and the polling of other nodes, and returns when the node is ready. Must be
@@ -79,28 +79,40 @@ impl Host {
 
     /// Starts the mirrors that replicas have, and waits until they are copied.
     async fn start_warm(self: &Arc<Self>) {
-        let Ok(mirrors) = timeout(DISCOVERY_TIMEOUT, self.mirrors_of_replicas()).await else {
-            return warn!("timed out finding the replicas");
-        };
-        info!(mirrors = mirrors.len(), "copying the mirrors of replicas");
-        let entries: Vec<_> = mirrors.iter().map(|mirror| self.get_or_start(mirror)).collect();
-        let copies = join_all(entries.iter().map(|entry| entry.run(None, entry.until_settled())));
-        if timeout(COPY_TIMEOUT, self.lifecycle.token().run_until_cancelled(copies)).await.is_err() {
-            warn!("timed out copying the mirrors of replicas");
+        loop {
+            let Ok(mirrors) = timeout(DISCOVERY_TIMEOUT, self.mirrors_of_replicas()).await else {
+                return warn!("timed out finding the replicas");
+            };
+            info!(mirrors = mirrors.len(), "copying the mirrors of replicas");
+            let entries: Vec<_> = mirrors.iter().map(|mirror| self.get_or_start(mirror)).collect();
+            let copies = join_all(entries.iter().map(|entry| entry.run(None, entry.until_settled())));
+            if timeout(COPY_INTERVAL, self.lifecycle.token().run_until_cancelled(copies)).await.is_ok() {
+                return;
+            }
+            warn!(
+                "the mirrors of replicas are not copied yet; the node stays unready while a replica has them"
+            );
         }
     }
 
+    /// The mirrors that replicas have loaded. While there are none, a node that is late is asked again.
     async fn mirrors_of_replicas(&self) -> BTreeSet<MirrorId> {
         self.nodes.wait_for_members().await;
-        let mut mirrors = BTreeSet::new();
-        for (_, windows) in self.nodes.all_windows(&[]).await {
-            if windows.slots.covers(&self.slots) {
-                let loaded = windows.mirrors.into_iter().filter(|mirror| mirror.window.is_some());
-                mirrors
-                    .extend(loaded.map(|loaded| loaded.mirror).filter(|id| self.policy.allows(&id.resource)));
+        loop {
+            let others = self.nodes.others();
+            let responses = join_all(others.iter().map(|address| self.nodes.windows(address, &[]))).await;
+            let is_any_late =
+                responses.iter().any(|response| matches!(response, Err(WindowRequestError::Late)));
+            let replicas =
+                responses.into_iter().flatten().filter(|windows| windows.slots.covers(&self.slots));
+            let loaded =
+                replicas.flat_map(|windows| windows.mirrors).filter(|mirror| mirror.window.is_some());
+            let mirrors: BTreeSet<_> =
+                loaded.map(|loaded| loaded.mirror).filter(|id| self.policy.allows(&id.resource)).collect();
+            if !mirrors.is_empty() || !is_any_late {
+                return mirrors;
             }
         }
-        mirrors
     }
 
     /// Discovers the version of a configured resource, and waits for one that is not defined yet. `None` if

@@ -253,13 +253,17 @@ impl Fleet {
         assert!(before.is_none(), "the node was already running");
     }
 
+    /// Whether a running node is not ready yet.
+    pub(crate) fn is_loading(&self) -> bool {
+        self.nodes.iter().any(|node| {
+            node.running.lock().unwrap().as_ref().is_some_and(|running| !running.loading.is_finished())
+        })
+    }
+
     /// Waits until all running nodes have loaded their configured mirrors.
     pub(crate) async fn ready(&self) {
-        let is_loading = |node: &Node| {
-            node.running.lock().unwrap().as_ref().is_some_and(|running| !running.loading.is_finished())
-        };
         let loaded = async {
-            while self.nodes.iter().any(is_loading) {
+            while self.is_loading() {
                 sleep(Duration::from_millis(2)).await;
             }
         };

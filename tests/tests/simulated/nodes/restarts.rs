@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use weir_core::{MirrorId, ResourceVersion, rendezvous};
 use weir_peer::members::NodeAddress;
 use weir_proxy::MirrorState;
@@ -142,6 +142,32 @@ async fn rf03_a_node_is_not_ready_during_a_long_copy_of_its_replica() {
     fleet.stop(1).await;
     world.get_when_mirrored(&path).await;
     assert_eq!(world.feed_lists(&maps, mark), [], "a feed relisted");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_is_not_ready_without_the_mirror_of_a_paused_replica_or_in_a_long_outage() {
+    let world =
+        World::over_nodes(248, |settings| (settings.mirrors, settings.shards) = (Vec::new(), 1)).await;
+    let (fleet, maps) = (world.fleet(), world.collection("configmaps"));
+    world.get_when_mirrored(&Selection::all(&maps).path("resourceVersion=0")).await;
+    let has_content =
+        |node| fleet.host(node).hosted(&maps.mirror_id()).is_some_and(|one| one.cell.window().is_some());
+    world.until("both replicas have loaded", || has_content(0) && has_content(1)).await;
+
+    fleet.stop(0).await;
+    let pause = fleet.hang(1);
+    fleet.revive(0).await;
+    sleep(Duration::from_secs(4)).await;
+    assert!(fleet.is_loading(), "ready while the replica pauses");
+    drop(pause);
+    fleet.ready().await;
+    assert!(has_content(0));
+
+    fleet.stop(0).await;
+    (0..2).for_each(|instance| world.kill(instance));
+    fleet.revive(0).await;
+    sleep(Duration::from_secs(300)).await;
+    assert!(has_content(1) && (fleet.is_loading() || has_content(0)), "ready without the replica's mirror");
 }
 
 #[tokio::test(start_paused = true)]
