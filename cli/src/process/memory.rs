@@ -65,8 +65,18 @@ async fn resized(known: Option<u64>, read: impl Fn() -> Option<u64>) -> u64 {
     }
 }
 
-/// Spawns the task that enforces the memory limit, if there is one. `started` is the epoch of the shards'
-/// clock.
+/// Waits until the process has a limit, which a resize may add. Returns it with the cgroup's.
+async fn first_limit(flag: Option<u64>, read: impl Fn() -> Option<u64>) -> (u64, Option<u64>) {
+    loop {
+        let cgroup = read();
+        if let Some(limit) = limit(flag, cgroup) {
+            return (limit, cgroup);
+        }
+        sleep(RESIZE_INTERVAL).await;
+    }
+}
+
+/// Spawns the task that enforces the memory limit, once there is one. `started` is the epoch of the shards' clock.
 pub(crate) fn enforce_limit<H: MemoryHolder + Send + Sync + 'static>(
     process: &Process,
     holder: Arc<H>,
@@ -74,25 +84,24 @@ pub(crate) fn enforce_limit<H: MemoryHolder + Send + Sync + 'static>(
     flag: Option<u64>,
     memory_pressure: &MemoryPressure,
 ) {
-    let mut cgroup = limits::memory();
-    let Some(first_limit) = limit(flag, cgroup) else { return };
     let metrics = MemoryMetrics::default();
-    process.metrics.with_registry(|registry| metrics.register(registry));
-    if let Some(monitor) = &process.monitor {
-        let holder = holder.clone();
-        let metrics = metrics.clone();
-        monitor.attach_memory(move || {
-            let stores = holder.cells().into_iter().map(|cell| cell.stats());
-            Memory {
-                limit_bytes: effective_limit(flag).unwrap_or(first_limit),
-                is_from_flag: flag.is_some(),
-                object_bytes: stores.map(|store| (store.accounted() - store.log_bytes) as u64).sum(),
-                abandonments: metrics.abandonments(),
-            }
-        });
-    }
+    let (registry, monitor) = (process.metrics.clone(), process.monitor.clone());
     let memory_pressure = memory_pressure.clone();
     let enforce = async move {
+        let (first_limit, mut cgroup) = first_limit(flag, limits::memory).await;
+        registry.with_registry(|registry| metrics.register(registry));
+        if let Some(monitor) = monitor {
+            let (holder, metrics) = (holder.clone(), metrics.clone());
+            monitor.attach_memory(move || {
+                let stores = holder.cells().into_iter().map(|cell| cell.stats());
+                Memory {
+                    limit_bytes: effective_limit(flag).unwrap_or(first_limit),
+                    is_from_flag: flag.is_some(),
+                    object_bytes: stores.map(|store| (store.accounted() - store.log_bytes) as u64).sum(),
+                    abandonments: metrics.abandonments(),
+                }
+            });
+        }
         while let Some(limit) = limit(flag, cgroup) {
             let ceiling = to_usize(ceiling(limit, cgroup));
             let limit = to_usize(limit);
@@ -132,6 +141,13 @@ mod tests {
     async fn only_another_limit_is_a_resize() {
         let readings = std::cell::RefCell::new([Some(1_000), None, Some(2_000)].into_iter());
         assert_eq!(resized(Some(1_000), || readings.borrow_mut().next().unwrap()).await, 2_000);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_resize_can_add_the_first_limit() {
+        let readings = std::cell::RefCell::new([None, None, Some(1_000)].into_iter());
+        assert_eq!(first_limit(None, || readings.borrow_mut().next().unwrap()).await, (800, Some(1_000)));
+        assert_eq!(first_limit(Some(7), || None).await, (7, None));
     }
 
     #[test]
