@@ -106,7 +106,8 @@ impl<'a> Comparison<'a> {
         let matched = |content| Fresh { content, label, slot, proof: Some(Proof::Comparison) };
         let mut frontier = self.mirror.fanout().frontier();
         loop {
-            let turn = OptionFuture::from(self.mirror.is_events().then(|| self.epoch.comparing.lock())).await;
+            let turn =
+                OptionFuture::from(self.mirror.is_events().then(|| self.epoch.comparing.acquire())).await;
             match self.epoch.newest() {
                 Some(at) if at >= label => return Fresh::at(at),
                 Some(at) if self.epoch.last_match(&self.part) == Some(Match { label, at }) => {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use lru::LruCache;
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 use weir_core::interest::Scope;
 use weir_core::{History, ResourceVersion};
@@ -31,7 +32,7 @@ pub(crate) struct Epoch {
     /// The last match of each namespace, and of all namespaces.
     matches: Mutex<LruCache<Option<Arc<str>>, Match>>,
     /// Held during a large comparison, so that the other reads that shared its list find its match.
-    pub(crate) comparing: tokio::sync::Mutex<()>,
+    pub(crate) comparing: Semaphore,
 }
 
 /// A comparison that has succeeded. It serves the reads that shared its list, the later pages of their results, and
@@ -53,7 +54,7 @@ impl Epoch {
             highest_served: AtomicU64::new(0),
             highest_proved: AtomicU64::new(0),
             matches: Mutex::new(LruCache::sparse(MAX_MATCHES)),
-            comparing: tokio::sync::Mutex::default(),
+            comparing: Semaphore::new(1),
         }
     }
 

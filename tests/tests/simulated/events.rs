@@ -213,10 +213,13 @@ async fn each_chunk_of_a_watch_over_http1_is_one_event() {
     for (query, is_mirrored) in [("", true), ("&later=1", false)] {
         let mut watch = client.open(&format!("{}&watch=1&resourceVersion=0{query}", of_job(1))).await;
         assert_eq!(watch.headers["weir-answered-by"] == "mirror", is_mirrored);
-        for _ in 0..3 {
-            let chunk = http_body_util::BodyExt::frame(&mut watch.body).await.unwrap().unwrap();
-            let event: serde_json::Value = serde_json::from_slice(chunk.data_ref().unwrap()).unwrap();
-            assert_eq!(event["type"], "ADDED");
+        let mut events = 0;
+        // The client may split a chunk into frames, but does not join chunks.
+        while events < 3 {
+            let frame = http_body_util::BodyExt::frame(&mut watch.body).await.unwrap().unwrap();
+            let (last, rest) = frame.data_ref().unwrap().split_last().unwrap();
+            assert!(!rest.contains(&b'\n'), "a chunk goes on after an event");
+            events += usize::from(*last == b'\n');
         }
     }
 }

@@ -12,10 +12,11 @@ use crate::world::{Topology, World};
 async fn pass_minutes(world: &World, minutes: u64) {
     for minute in 0..minutes {
         world.touch_node();
+        // The simulator ends a watch that has not yet seen the compacted revision.
+        sleep(Duration::from_secs(60)).await;
         if minute % 5 == 0 {
             world.sim.compact();
         }
-        sleep(Duration::from_secs(60)).await;
     }
 }
 
