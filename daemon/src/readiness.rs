@@ -127,7 +127,7 @@ impl Readiness {
     }
 
     /// Records a request for `/readyz?serving`, and returns the checks that it adds.
-    pub(crate) fn probe_serving(&self) -> Vec<Check> {
+    pub fn probe_serving(&self) -> Vec<Check> {
         let mut state = self.0.state();
         state.probed_at = Some(Instant::now());
         state.serving.clone()

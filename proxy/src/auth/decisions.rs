@@ -42,6 +42,9 @@ pub struct DecisionLimits {
     pub(crate) outage: Duration,
     /// How long a failed review is cached.
     pub(crate) failed: Duration,
+    /// The real time after which a review's memory is freed. It must cover the lifetimes above but `outage`, and the time in
+    /// which concurrent requests share a review.
+    pub kept: Duration,
 }
 
 /// The outcome of an access review.
@@ -112,7 +115,13 @@ struct Review {
 impl Default for DecisionLimits {
     fn default() -> Self {
         let seconds = Duration::from_secs;
-        Self { allowed: seconds(5), denied: seconds(1), outage: seconds(300), failed: seconds(1) }
+        Self {
+            allowed: seconds(5),
+            denied: seconds(1),
+            outage: seconds(300),
+            failed: seconds(1),
+            kept: seconds(5),
+        }
     }
 }
 
@@ -140,13 +149,8 @@ impl DecisionCache {
     /// Creates an empty cache.
     pub(crate) fn new(limits: DecisionLimits, metrics: DecisionMetrics) -> Self {
         let builder = Cache::builder().weigher(|_: &DecisionKey, review: &Review| review.weight());
-        // Concurrent requests share a review whatever the limits.
-        let lifetime = limits.allowed.max(limits.denied).max(limits.failed).max(Duration::from_secs(1));
-        // moka's expiry only frees memory. It keeps real time, so on a busy machine it would drop decisions that are
-        // still valid in simulated time.
-        let lifetime = if weir_daemon::is_simulated() { limits.outage } else { lifetime };
         Self {
-            cache: builder.max_capacity(MAX_DECISIONS).time_to_live(lifetime.min(limits.outage)).build(),
+            cache: builder.max_capacity(MAX_DECISIONS).time_to_live(limits.kept).build(),
             last: Arc::new(Mutex::new(LastDecisions::new(limits.outage))),
             hashers: [RandomState::new(), RandomState::new()],
             limits,

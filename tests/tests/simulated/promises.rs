@@ -6,6 +6,7 @@
 mod herds;
 mod lost_nodes;
 mod revocations;
+mod serving;
 
 use std::ops::Range;
 use std::time::Duration;

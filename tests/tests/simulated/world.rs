@@ -25,13 +25,13 @@ use weir_daemon::admin::metrics::Metrics;
 use weir_daemon::clients::{ClientPort, ClientTls, ListenerCertificate};
 use weir_daemon::memory_pressure::MemoryPressure;
 use weir_daemon::reload::ReloadMetrics;
-use weir_daemon::{Lifecycle, StopCause};
+use weir_daemon::{Lifecycle, Readiness, StopCause};
 use weir_proxy::{
     Authorizer, AuthorizerOptions, Backing, CHECK_INTERVAL, COMPACTION_INTERVAL, ClientLimiter, ClientLimits,
-    ConnectionLimits, DEFAULT_DIRECT_READS, DEFAULT_RECHECK_RATE, DefaultAudit, Drain, HEADER_TIMEOUT,
-    IDLE_TIMEOUT, Mirror, MirrorOptions, MirrorState, Mirrors, Observer, Passthrough, PodReader, Proxy,
-    ProxyOptions, ProxyParts, RbacReader, RecheckLimits, Rechecks, ResourceNames, Server as ProxyServer,
-    ServerOptions, UpstreamAuthorizers, WRITE_TIMEOUT,
+    ConnectionLimits, DEFAULT_DIRECT_READS, DEFAULT_RECHECK_RATE, DecisionLimits, DefaultAudit, Drain,
+    HEADER_TIMEOUT, IDLE_TIMEOUT, Mirror, MirrorOptions, MirrorState, Mirrors, Observer, Passthrough,
+    PodReader, Proxy, ProxyOptions, ProxyParts, RbacReader, RecheckLimits, Rechecks, ResourceNames,
+    Server as ProxyServer, ServerOptions, UpstreamAuthorizers, WRITE_TIMEOUT,
 };
 use weir_shard_node::TickNamespace;
 use weir_sim::{Churn, ChurnShape, ClusterConfig, PolicyRule, RequestLine, Sim, SimConfig, User};
@@ -90,6 +90,8 @@ pub(crate) struct Settings {
     pub(crate) grace: Duration,
     /// The budget of direct reads. With none, every consistent read takes a proof.
     pub(crate) direct_reads: u32,
+    /// Gets the checks of `/readyz?serving`.
+    pub(crate) readiness: Option<Readiness>,
     /// The most watches that fall back to upstream.
     pub(crate) fallback_watches: usize,
     /// Upstream's assumed compaction interval.
@@ -196,6 +198,7 @@ impl Settings {
             proof_timeout: None,
             grace: ProxyOptions::default().grace,
             direct_reads: DEFAULT_DIRECT_READS,
+            readiness: None,
             fallback_watches: ProxyOptions::default().fallback_watches,
             compaction_interval: COMPACTION_INTERVAL,
             tick_namespace: None,
@@ -277,11 +280,14 @@ impl Settings {
     ) -> (Server, Metrics) {
         let ProxyInputs { mirrors, memory_pressure, clients, upstream } = parts;
         let (audit, audited) = self.audit(directory, lifecycle);
+        // The cache frees memory in real time, which on a busy machine passes faster than simulated time.
+        let mut decisions = DecisionLimits::default();
+        decisions.kept = Duration::from_secs(300);
         let options = AuthorizerOptions {
+            decisions,
             upstream_authorizers: self.authorizers,
             rechecks: self.recheck_limits,
             audit_policy: Some(audited),
-            ..AuthorizerOptions::default()
         };
         let authorizer = Authorizer::new(upstream.clone(), options);
         spawn_authorization(&authorizer, self.recheck_qps, &upstream, mirrors, lifecycle);
@@ -304,13 +310,20 @@ impl Settings {
             authorizer.register(registry);
             upstream.register(registry);
             audit.register(registry);
-            self.listen(proxy, lifecycle, pki, registry)
+            self.listen(proxy, &upstream, lifecycle, pki, registry)
         });
         (server, metrics)
     }
 
     /// Serves the proxy on a free port.
-    fn listen(&self, proxy: Proxy, lifecycle: &Lifecycle, pki: &Pki, registry: &mut Registry) -> Server {
+    fn listen(
+        &self,
+        proxy: Proxy,
+        upstream: &Upstream,
+        lifecycle: &Lifecycle,
+        pki: &Pki,
+        registry: &mut Registry,
+    ) -> Server {
         let client_ca = self.has_certificates.then(|| pki.client_ca());
         let tls = ClientTls::new(ListenerCertificate::Loopback, client_ca).unwrap();
         let port = ClientPort::bind("127.0.0.1:0".parse().unwrap(), tls.clone()).unwrap();
@@ -323,6 +336,10 @@ impl Settings {
         };
         let proxy = ProxyServer::new(Arc::new(proxy), lifecycle.clone(), options);
         proxy.register(registry);
+        if let Some(readiness) = self.readiness.clone() {
+            lifecycle
+                .spawn_until_shutdown("serving", proxy.follow_serving(upstream.clone(), None, readiness));
+        }
         lifecycle.spawn_critical("listener", proxy.run(port));
         server
     }

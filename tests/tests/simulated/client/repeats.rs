@@ -33,17 +33,8 @@ impl Repeats {
         if is_simulated() {
             return 0;
         }
-        let is_slow = |total: &&PassedTotal| {
-            matches!(
-                total.pass,
-                Pass::Freshness
-                    | Pass::Loading
-                    | Pass::SlowReview
-                    | Pass::DirectRead
-                    | Pass::StaleMirror
-                    | Pass::MissingShard
-            )
-        };
+        let is_slow =
+            |total: &&PassedTotal| matches!(total.pass, Pass::Freshness | Pass::Loading | Pass::SlowReview);
         self.observer.passed_totals().iter().filter(is_slow).map(|total| total.requests).sum()
     }
 

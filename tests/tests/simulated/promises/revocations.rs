@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use weir_proxy::UpstreamAuthorizers;
+use weir_sim::{Op, Preconditions, StoreKey};
 
 use super::{assert_seconds, timed};
 use crate::client::Client;
@@ -73,4 +74,37 @@ async fn in_an_outage_a_permission_lasts_five_minutes_for_new_reads_and_an_hour_
     assert_eq!((code, event), (503, Event::End));
     assert_seconds("the refusal", refused, 295.0..301.5);
     assert_seconds("the end of the watch", ended, 3_590.0..3_610.0);
+}
+
+/// Opens a watch with a token, and lets 20 s pass. Then the apiserver rejects the token, which weir is not told.
+async fn watch_and_revoke(world: &World, token: &str) -> WatchStream {
+    let path = format!("{MAPS}?watch=1&resourceVersion={}", world.head());
+    let watch = world.client.with_token(token).watch(&path).await.assert_mirrored();
+    sleep(Duration::from_secs(20)).await;
+    world.sim.with_users(|users| users.revoke(token));
+    watch
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_ends_within_five_seconds_of_its_tokens_expiry() {
+    for authorizers in [UpstreamAuthorizers::None, UpstreamAuthorizers::Rbac] {
+        let (world, ..) = start(Topology::OneProcess, authorizers).await;
+        // Expiry goes by the system's clock, so the token has expired already. The apiserver accepts such a token for a minute.
+        let mut watch = watch_and_revoke(&world, &world.add_pod_with_token_until("job", 1)).await;
+        let (event, ended) = timed(watch.next_without_timeout()).await;
+        assert_eq!(event, Event::End);
+        assert_seconds(&format!("{authorizers:?}: the end of the watch"), ended, 0.0..5.5);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn under_local_authorization_a_watch_ends_within_five_seconds_of_its_accounts_deletion() {
+    let (world, ..) = start(Topology::OneProcess, UpstreamAuthorizers::Rbac).await;
+    let mut watch = watch_and_revoke(&world, &world.add_pod_with_token("job")).await;
+    let (resource, key) =
+        (world.sim.resource("serviceaccounts").unwrap(), StoreKey::new(Some("team-0"), "job"));
+    world.sim.apply(Op::Delete { resource, key, only_if: Preconditions::default() }).unwrap();
+    let (event, ended) = timed(watch.next_without_timeout()).await;
+    assert_eq!(event, Event::End);
+    assert_seconds("the end of the watch", ended, 0.0..5.5);
 }
