@@ -9,6 +9,7 @@ mod gke;
 mod input;
 mod json;
 mod metrics;
+mod pollers;
 mod progress;
 mod report;
 mod tally;

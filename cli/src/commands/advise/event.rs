@@ -2,8 +2,10 @@
 
 use http::Request;
 use weir_core::GroupResource;
-use weir_core::policy::{MirrorPolicy, is_never_mirrored};
+use weir_core::policy::MirrorPolicy;
 use weir_proxy::{MAX_DIRECT_OBJECTS, Pass, PassReason, ReadRequest, Target};
+
+use super::pollers::is_events;
 
 /// The verbs of reads.
 pub(super) const VERBS: [&str; 3] = ["get", "list", "watch"];
@@ -40,8 +42,16 @@ pub(super) struct Forecast {
     pub(super) verb: &'static str,
     pub(super) resource: Option<GroupResource>,
     pub(super) outcome: Outcome,
-    /// The outcome if a fleet sends the read. It differs only for a small consistent list.
-    pub(super) outcome_in_fleet: Outcome,
+    /// The outcome if the read shares its proof: in a fleet, or for Events with a poller's other lists. It differs
+    /// only for a small consistent list.
+    pub(super) outcome_if_shared: Outcome,
+}
+
+impl Forecast {
+    /// Whether it is a list or watch of Events that a mirror could serve.
+    pub(super) fn is_event_read(&self) -> bool {
+        self.outcome_if_shared == Outcome::Mirror && self.resource.as_ref().is_some_and(is_events)
+    }
 }
 
 impl Event {
@@ -49,12 +59,17 @@ impl Event {
         !self.uri.is_empty() && !self.verb.is_empty()
     }
 
+    /// The request's path without its query.
+    pub(super) fn path(&self) -> &str {
+        self.uri.split('?').next().unwrap_or_default()
+    }
+
     /// `None` unless the request is a get, list or watch of objects.
     pub(super) fn forecast(&self) -> Option<Forecast> {
         let verb = VERBS.into_iter().find(|verb| *verb == self.verb)?;
         let passed = |reason| {
             let outcome = Outcome::Passed(reason);
-            Some(Forecast { verb, resource: None, outcome, outcome_in_fleet: outcome })
+            Some(Forecast { verb, resource: None, outcome, outcome_if_shared: outcome })
         };
         let Ok(request) = Request::get(self.uri.as_str()).body(()) else {
             return passed(PassReason::NotARead);
@@ -66,11 +81,15 @@ impl Event {
                     return passed(pass.reason());
                 }
                 let resource = read.resource.group_resource();
-                let in_fleet = self.pass_reason(&read);
-                let alone = in_fleet.or(is_small_consistent_list(&read).then_some(PassReason::Freshness));
-                let [outcome, outcome_in_fleet] =
-                    [alone, in_fleet].map(|reason| route(&read, &resource, reason));
-                Some(Forecast { verb, resource: Some(resource), outcome, outcome_in_fleet })
+                let is_direct = match is_events(&resource) {
+                    true => verb == "list" && is_consistent(&read),
+                    false => is_small_consistent_list(&read),
+                };
+                let shared = self.pass_reason(&read);
+                let alone = shared.or(is_direct.then_some(PassReason::Freshness));
+                let [outcome, outcome_if_shared] =
+                    [alone, shared].map(|reason| route(&read, &resource, reason));
+                Some(Forecast { verb, resource: Some(resource), outcome, outcome_if_shared })
             }
             Err(Pass::NotARead) => None,
             Err(pass) => passed(pass.reason()),
@@ -94,10 +113,12 @@ impl Event {
 
 /// `reason` is the one for which a running mirror would pass the read through.
 fn route(read: &ReadRequest, resource: &GroupResource, reason: Option<PassReason>) -> Outcome {
-    if is_never_mirrored(resource) || cannot_be_watched(resource) {
+    let is_get = matches!(read.target, Target::Object { .. });
+    if (is_get && is_events(resource)) || cannot_be_watched(resource) {
         return Outcome::Passed(PassReason::NotMirrored);
     }
-    match (reason, MirrorPolicy::default().allows(&read.resource)) {
+    // The chart allows Events by default.
+    match (reason, is_events(resource) || MirrorPolicy::default().allows(&read.resource)) {
         (None, true) => Outcome::Mirror,
         (None, false) => Outcome::NeedsPreload,
         (Some(reason), true) => Outcome::Passed(reason),
@@ -105,11 +126,15 @@ fn route(read: &ReadRequest, resource: &GroupResource, reason: Option<PassReason
     }
 }
 
+fn is_consistent(read: &ReadRequest) -> bool {
+    ["resourceVersion", "continue"].into_iter().all(|name| read.query.get(name).is_none_or(str::is_empty))
+}
+
 /// A log has no sizes, so a list counts as small if a namespace, a selector or a low limit narrows it.
 fn is_small_consistent_list(read: &ReadRequest) -> bool {
     let Target::Collection { namespace, .. } = &read.target else { return false };
     let is_set = |name| read.query.get(name).is_some_and(|value| !value.is_empty());
-    if read.is_watch() || is_set("resourceVersion") || is_set("continue") {
+    if read.is_watch() || !is_consistent(read) {
         return false;
     }
     let limit = read.query.get("limit").and_then(|limit| limit.parse::<usize>().ok());

@@ -29,7 +29,7 @@ pub(super) struct Operation {
 
 impl Payload {
     /// `None` for an entry of another Google service.
-    pub(super) fn into_event(self, operation: Operation) -> Option<Event> {
+    pub(super) fn into_event(self, operation: Operation, timestamp: String) -> Option<Event> {
         if self.service_name.is_some_and(|name| name != "k8s.io") {
             return None;
         }
@@ -43,6 +43,7 @@ impl Payload {
         };
         Some(Event {
             id: operation.id,
+            received: timestamp,
             uri,
             verb: verb.to_owned(),
             stage: if operation.first && !operation.last { "ResponseStarted" } else { "ResponseComplete" }

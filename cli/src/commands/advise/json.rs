@@ -39,6 +39,7 @@ enum Key {
     ResponseStatus,
     ProtoPayload,
     Operation,
+    Timestamp,
     /// The content of a request, which is not searched for events.
     #[serde(rename = "requestObject", alias = "RequestObject", alias = "annotations")]
     #[serde(alias = "responseObject", alias = "ResponseObject")]
@@ -186,6 +187,7 @@ impl<'de> Visitor<'de> for Walk<'_> {
         let mut event = Event::default();
         let mut payload = Payload::default();
         let mut operation = Operation::default();
+        let mut timestamp = String::new();
         let mut inner = Found::Nothing;
         while let Some(key) = map.next_key::<Key>()? {
             let may_be_envelope = !event.has_request() || event.user.is_empty();
@@ -205,6 +207,7 @@ impl<'de> Visitor<'de> for Walk<'_> {
                 Key::ResponseStatus => event.code = field::<Status, _>(&mut map)?.code,
                 Key::ProtoPayload => payload = field(&mut map)?,
                 Key::Operation => operation = field(&mut map)?,
+                Key::Timestamp => timestamp = field(&mut map)?,
                 Key::Items | Key::Other if may_be_envelope => match (key, map.next_value_seed(self.child())?)
                 {
                     (Key::Other, Found::EmptyList) => {}
@@ -215,7 +218,7 @@ impl<'de> Visitor<'de> for Walk<'_> {
                 }
             }
         }
-        let own = if event.has_request() { Some(event) } else { payload.into_event(operation) };
+        let own = if event.has_request() { Some(event) } else { payload.into_event(operation, timestamp) };
         Ok(own.map_or(Found::Nothing, |event| Found::Event(Box::new(event))).or(inner))
     }
 }

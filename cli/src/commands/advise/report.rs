@@ -9,17 +9,20 @@ use weir_proxy::PassReason;
 
 use super::event::{Outcome, VERBS};
 use super::fleets::MAX_LISTS;
+use super::pollers::{self, MAX_READS, is_events};
 use super::tally::{KUBELETS, MAX_REMEMBERED, MAX_ROWS, OTHERS, Row, Tally};
 use crate::names::mirrored_on_demand;
+use crate::output::first_of;
 use crate::report::text::Text;
 use crate::routing::install::is_label;
 
-const ASSUMPTIONS: [&str; 7] = [
+const ASSUMPTIONS: [&str; 8] = [
     "Audit events have no Accept header. Clients are taken to ask for JSON or protobuf, not Tables or YAML.",
     "They have no sizes either. Every read counts as one, although a large list costs far more than a get.",
     "Every client uses weir, and each resource that is watched, or listed twice, has a loaded mirror.",
     "Gets without a resourceVersion are passed through. In a large cluster a busy mirror serves many of them.",
     "Consistent lists with a namespace, a selector or a low limit are passed through, unless a fleet sends them: 32 clients of one user within 30 s.",
+    "Ten lists or watches of Events within a minute start their mirror. Their consistent lists are served only to pollers: three lists of a namespace in 10 s.",
     "Groups that are not built in hold custom resources, except the metrics APIs.",
     "The audit policy records all reads. Those that it omits are missing from every share.",
 ];
@@ -40,6 +43,13 @@ pub(super) struct Client {
     pub(super) counts: Counts,
     /// The command or shell comment on how to route it, or the reason why it should stay direct.
     pub(super) advice: String,
+}
+
+/// The clients to move first, and their guide.
+#[derive(Debug, Serialize)]
+pub(super) struct NextStep {
+    pub(super) action: String,
+    pub(super) guide: &'static str,
 }
 
 /// The chart's values. An empty list is left out, so that the chart's default applies.
@@ -68,6 +78,11 @@ pub(super) struct Report {
     pub(super) total: Counts,
     /// The passed reads, by the reason in `Weir-Answered-By`.
     pub(super) passed: BTreeMap<&'static str, u64>,
+    /// The reads of Events, which cost the apiserver most. They are part of the total.
+    pub(super) event_reads: Counts,
+    /// Only if mirrors would serve reads of Events to a client that may move.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) next_step: Option<NextStep>,
     pub(super) route: Vec<Client>,
     pub(super) kubelets: Counts,
     pub(super) direct: Vec<Client>,
@@ -92,8 +107,12 @@ impl Counts {
 
 impl Report {
     pub(super) fn new(tally: &Tally, first_unreadable: Option<String>) -> Self {
-        let rows = tally.rows_with_fleets();
-        let mirrored = mirrored(&rows);
+        let rows = tally.rows_with_shared_proofs();
+        let mut mirrored = mirrored(&rows);
+        mirrored.retain(|resource| !is_events(resource));
+        let mirrors_events = tally.has_demand_for_events();
+        let has_mirror =
+            |resource| if is_events(resource) { mirrors_events } else { mirrored.contains(resource) };
         let mut report = Self {
             events: tally.events,
             unreadable: tally.unreadable,
@@ -104,9 +123,10 @@ impl Report {
             ..Self::default()
         };
         let mut users: BTreeMap<&str, Counts> = BTreeMap::new();
+        let mut event_readers: BTreeMap<&str, Counts> = BTreeMap::new();
         for &(ref row, reads) in &rows {
             let outcome = match (row.forecast.outcome, &row.forecast.resource) {
-                (Outcome::Mirror, Some(resource)) if !mirrored.contains(resource) => {
+                (Outcome::Mirror, Some(resource)) if !has_mirror(resource) => {
                     Outcome::Passed(PassReason::Lone)
                 }
                 (Outcome::NeedsPreload, Some(resource)) => {
@@ -115,17 +135,14 @@ impl Report {
                 }
                 (outcome, _) => outcome,
             };
-            let reason = match outcome {
-                Outcome::Mirror => None,
-                Outcome::NeedsPreload => Some(PassReason::NotMirrored),
-                Outcome::Passed(reason) => Some(reason),
-            };
-            if let Some(reason) = reason {
-                *report.passed.entry(reason.label()).or_default() += reads;
-            }
-            report.total.count(outcome, reads);
+            report.count(outcome, reads);
             users.entry(row.user.as_str()).or_default().count(outcome, reads);
+            if row.forecast.resource.as_ref().is_some_and(is_events) {
+                report.event_reads.count(outcome, reads);
+                event_readers.entry(row.user.as_str()).or_default().count(outcome, reads);
+            }
         }
+        report.next_step = NextStep::for_event_readers(event_readers, tally);
         report.kubelets = users.remove(KUBELETS).unwrap_or_default();
         users.remove(OTHERS);
         for (user, counts) in users {
@@ -136,6 +153,18 @@ impl Report {
         report
     }
 
+    fn count(&mut self, outcome: Outcome, reads: u64) {
+        let reason = match outcome {
+            Outcome::Mirror => None,
+            Outcome::NeedsPreload => Some(PassReason::NotMirrored),
+            Outcome::Passed(reason) => Some(reason),
+        };
+        if let Some(reason) = reason {
+            *self.passed.entry(reason.label()).or_default() += reads;
+        }
+        self.total.count(outcome, reads);
+    }
+
     fn add_client(&mut self, user: &str, counts: Counts, advice: Result<String, &str>) {
         let (list, advice) = match advice {
             Ok(command) if counts.served_with_preload > 0 => (&mut self.route, command),
@@ -143,6 +172,24 @@ impl Report {
             Err(reason) => (&mut self.direct, reason.to_owned()),
         };
         list.push(Client { user: Text::from(user), counts, advice });
+    }
+}
+
+impl NextStep {
+    fn for_event_readers(readers: BTreeMap<&str, Counts>, tally: &Tally) -> Option<Self> {
+        let mut readers: Vec<_> = readers.into_iter().collect();
+        readers.sort_by_key(|(_, counts)| Reverse(counts.served));
+        let served = readers.into_iter().filter(|(_, counts)| counts.served > 0).map(|(user, _)| user);
+        let (routable, others): (Vec<_>, Vec<_>) =
+            served.partition(|user| tally.accounts.advice(user).is_ok());
+        // No label routes these, but they can have a kubeconfig for weir.
+        let outside: Vec<_> = others.into_iter().filter(|user| !user.starts_with("system:")).collect();
+        let (step, users) = match routable.is_empty() {
+            false => ("route the workloads that read events", routable),
+            true => ("give weir's address to the clients that read events", outside),
+        };
+        let action = format!("{step}, which run as {}", Text::from(first_of(&users, 3)));
+        (!users.is_empty()).then_some(Self { action, guide: pollers::GUIDE })
     }
 }
 
@@ -200,6 +247,13 @@ fn warnings(tally: &Tally) -> Vec<String> {
             "Small consistent lists that count as passed because they have no time, or are beyond the first \
              {MAX_LISTS}: {}.",
             tally.unplaced_lists
+        ));
+    }
+    if tally.unplaced_event_reads > 0 {
+        warnings.push(format!(
+            "Reads of Events that may count as passed because they have no time, or are beyond the first \
+             {MAX_READS}: {}.",
+            tally.unplaced_event_reads
         ));
     }
     if tally.repeated > 0 {

@@ -9,6 +9,7 @@ use weir_proxy::Reader;
 use super::clients::Accounts;
 use super::event::{Event, Forecast};
 use super::fleets::{self, MAX_LISTS, SmallList};
+use super::pollers::{self, EventRead, MAX_READS};
 
 /// The one user as which all kubelets are counted.
 pub(super) const KUBELETS: &str = "system:node:*";
@@ -47,7 +48,10 @@ pub(super) struct Tally {
     pub(super) accounts: Accounts,
     /// The small consistent lists that have no time, or are beyond [`MAX_LISTS`]. They count as passed.
     pub(super) unplaced_lists: u64,
+    /// The lists and watches of Events that have no time, or are beyond [`MAX_READS`].
+    pub(super) unplaced_event_reads: u64,
     small_lists: Vec<SmallList>,
+    event_reads: Vec<EventRead>,
     seen: HashSet<u64>,
     rows: HashMap<Row, Stages>,
 }
@@ -72,7 +76,9 @@ impl Tally {
             row.user = OTHERS.to_owned();
             row.forecast.resource = None;
         }
-        if row.forecast.outcome != row.forecast.outcome_in_fleet && row.forecast.resource.is_some() {
+        if row.forecast.is_event_read() {
+            self.add_event_read(event, &row);
+        } else if row.forecast.outcome != row.forecast.outcome_if_shared && row.forecast.resource.is_some() {
             self.add_small_list(event, &row);
         }
         let stages = self.rows.entry(row).or_default();
@@ -100,6 +106,26 @@ impl Tally {
         });
     }
 
+    fn add_event_read(&mut self, event: &Event, row: &Row) {
+        let received = event.received.parse::<Timestamp>().ok();
+        let Some(received) = received.filter(|_| self.event_reads.len() < MAX_READS) else {
+            self.unplaced_event_reads += 1;
+            return;
+        };
+        let hasher = self.rows.hasher();
+        self.event_reads.push(EventRead {
+            received: received.as_millisecond(),
+            request: hasher.hash_one((&event.id, &event.user, &event.uri)),
+            row: hasher.hash_one(row),
+            lister: (row.forecast.verb == "list").then(|| hasher.hash_one((&event.user, event.path()))),
+        });
+    }
+
+    /// Whether the lists and watches of Events would start their mirror.
+    pub(super) fn has_demand_for_events(&self) -> bool {
+        pollers::is_sustained(&self.event_reads)
+    }
+
     /// Returns false for a copy of an earlier event.
     fn remember(&mut self, event: &Event) -> bool {
         if event.id.is_empty() {
@@ -111,20 +137,20 @@ impl Tally {
         if self.seen.len() < MAX_REMEMBERED { self.seen.insert(hash) } else { !self.seen.contains(&hash) }
     }
 
-    /// Like [`Self::rows`], but the lists of fleets are in rows of their own, with the outcome that they have there.
-    pub(super) fn rows_with_fleets(&self) -> Vec<(Row, u64)> {
-        let counts = fleets::count_by_row(&self.small_lists);
+    /// Like [`Self::rows`], but the lists of fleets and pollers are in rows of their own, with their outcome.
+    pub(super) fn rows_with_shared_proofs(&self) -> Vec<(Row, u64)> {
+        let mut counts = fleets::count_by_row(&self.small_lists);
+        counts.extend(pollers::count_by_row(&self.event_reads));
         let mut rows = Vec::new();
         for (row, reads) in self.rows() {
-            let of_fleets =
-                counts.get(&self.rows.hasher().hash_one(row)).map_or(0, |count| reads.min(*count));
-            if of_fleets > 0 {
+            let shared = counts.get(&self.rows.hasher().hash_one(row)).map_or(0, |count| reads.min(*count));
+            if shared > 0 {
                 let mut row = row.clone();
-                row.forecast.outcome = row.forecast.outcome_in_fleet;
-                rows.push((row, of_fleets));
+                row.forecast.outcome = row.forecast.outcome_if_shared;
+                rows.push((row, shared));
             }
-            if reads > of_fleets {
-                rows.push((row.clone(), reads - of_fleets));
+            if reads > shared {
+                rows.push((row.clone(), reads - shared));
             }
         }
         rows

@@ -16,6 +16,7 @@ use crate::saved_text::windows_forms;
 
 const SHOP: &str = "system:serviceaccount:shop:reader";
 const PODS: &str = "/api/v1/pods";
+const JOB_EVENTS: &str = "/api/v1/namespaces/jobs/events";
 
 fn event(user: &str, verb: &str, uri: &str) -> Value {
     json!({
@@ -231,7 +232,8 @@ fn a_read_is_passed_for_the_reason_that_weir_would_give() {
         (failed(watch(SHOP, PODS), 403), Some("no permit")),
         (with(watch(SHOP, PODS), "impersonatedUser", json!({"username": "a"})), Some("no permit")),
         (event(SHOP, "list", "/api/v1/services"), Some("lone request")),
-        (watch(SHOP, "/api/v1/events"), Some("not mirrored")),
+        (watch(SHOP, "/api/v1/events"), Some("lone request")),
+        (event(SHOP, "get", &format!("{JOB_EVENTS}/a?resourceVersion=0")), Some("not mirrored")),
         (watch(SHOP, "/api/v1/secrets"), Some("not mirrored")),
         (event(SHOP, "list", "/apis/metrics.k8s.io/v1beta1/pods"), Some("not mirrored")),
     ] {
@@ -262,6 +264,85 @@ fn a_fleet_is_many_clients_of_one_user_within_a_short_time() {
     assert_eq!(served(0, |number| json!({"user": {"username": format!("system:node:{number}")}})), 69);
     assert_eq!(served(0, |number| json!({"user": {"username": format!("user-{number}")}})), 0);
     assert_eq!(served(0, |_| json!({})), 0, "one client that lists the pods of each node");
+}
+
+/// The event with its number as its ID, and a time that many pauses after 1970.
+fn numbered(event: Value, number: i64, pause_seconds: i64) -> Value {
+    let received = jiff::Timestamp::from_second(number * pause_seconds).unwrap();
+    let event = with(event, "auditID", json!(number.to_string()));
+    with(event, "requestReceivedTimestamp", json!(received.to_string()))
+}
+
+#[test]
+fn events_are_served_on_sustained_demand_and_consistent_lists_only_to_pollers() {
+    let served = |count: i64, pause_seconds: i64, request: &dyn Fn(i64) -> Value| {
+        let events: Vec<Value> =
+            (0..count).rev().map(|number| numbered(request(number), number, pause_seconds)).collect();
+        report_of(&events).event_reads.served
+    };
+    let consistent = |_| event(SHOP, "list", &format!("{JOB_EVENTS}?fieldSelector=involvedObject.name%3Da"));
+    assert_eq!(served(20, 3, &consistent), 18, "the first two lists are no polling yet");
+    assert_eq!(served(9, 3, &consistent), 0, "too few for a mirror");
+    assert_eq!(served(20, 6, &consistent), 0, "too slow for a poller");
+    assert_eq!(served(20, 1, &|number| event(&format!("person-{number}"), "list", JOB_EVENTS)), 0);
+    let backup = |number| event(SHOP, "list", &format!("/api/v1/namespaces/n{number}/events"));
+    assert_eq!(served(20, 1, &backup), 0);
+
+    let query = "?resourceVersion=7&resourceVersionMatch=NotOlderThan";
+    let not_older = |_| event(SHOP, "list", &format!("{JOB_EVENTS}{query}"));
+    assert_eq!([served(20, 6, &not_older), served(20, 7, &not_older)], [20, 0]);
+    let either_group =
+        |number: i64| watch(SHOP, if number % 2 == 0 { JOB_EVENTS } else { "/apis/events.k8s.io/v1/events" });
+    assert_eq!(served(10, 1, &either_group), 10);
+}
+
+#[test]
+fn the_stages_of_a_watch_of_events_are_one_read_of_the_demand() {
+    let stages = |number| {
+        let watch = numbered(watch(SHOP, JOB_EVENTS), number, 1);
+        [with(watch.clone(), "stage", json!("ResponseStarted")), watch]
+    };
+    let report = report_of(&(0..9).flat_map(stages).collect::<Vec<_>>());
+    assert_eq!((report.event_reads.reads, report.event_reads.served), (9, 0));
+    assert!(report.next_step.is_none());
+}
+
+#[test]
+fn the_readers_of_events_are_the_next_step_and_need_no_chart_value() {
+    let runner = "system:serviceaccount:ci:runner";
+    let mut events = vec![watch(SHOP, PODS)];
+    for number in 0..20 {
+        events.push(numbered(event(runner, "list", JOB_EVENTS), number, 1));
+        events.push(numbered(watch("alice", "/apis/events.k8s.io/v1/events"), number, 1));
+    }
+    let report = report_of(&events);
+    let printed = text::render(&report);
+    assert!(printed.contains(&format!("run as {runner}; see docs/guides/job-runners.md.")), "{printed}");
+    assert!(printed.contains("kubectl label namespace ci "), "{printed}");
+    assert_eq!(json!(report.values), json!({"onDemand": {"resources": ["pods"]}}));
+}
+
+#[test]
+fn a_reader_of_events_outside_the_cluster_is_the_next_step_but_the_control_plane_is_not() {
+    let action = |user: &str| {
+        let events: Vec<Value> = (0..10).map(|number| numbered(watch(user, JOB_EVENTS), number, 1)).collect();
+        report_of(&events).next_step.map(|step| step.action)
+    };
+    let expected = r"give weir's address to the clients that read events, which run as airflow\n";
+    assert_eq!(action("airflow\n").as_deref(), Some(expected));
+    assert_eq!(action("system:kube-controller-manager"), None);
+    assert_eq!(action("system:serviceaccount:argocd:server"), None);
+}
+
+#[test]
+fn entries_of_gke_have_the_times_of_pollers() {
+    let entry = |second: u8| {
+        json!({"timestamp": format!("2026-01-05T10:00:{second}Z"), "protoPayload": {
+            "methodName": "io.k8s.core.v1.events.list", "resourceName": "core/v1/namespaces/jobs/events",
+            "authenticationInfo": {"principalEmail": SHOP},
+        }})
+    };
+    assert_eq!(report_of(&(10..30).map(entry).collect::<Vec<_>>()).event_reads.served, 18);
 }
 
 #[test]

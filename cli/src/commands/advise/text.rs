@@ -12,9 +12,12 @@ use crate::output::{align, percent};
 const SHOWN_CLIENTS: usize = 20;
 
 const EXPLANATIONS: [(PassReason, &str); 8] = [
-    (PassReason::Freshness, "gets without a resourceVersion, and small consistent lists outside a fleet"),
-    (PassReason::NotMirrored, "Secrets, leases, events, metrics, and resources that do not exist"),
-    (PassReason::Lone, "resources that nobody watches or lists twice"),
+    (
+        PassReason::Freshness,
+        "gets without a resourceVersion, and small consistent lists of no fleet or poller",
+    ),
+    (PassReason::NotMirrored, "Secrets, leases, gets of Events, metrics, and resources that do not exist"),
+    (PassReason::Lone, "resources that nobody watches or lists twice, and rare reads of Events"),
     (PassReason::NoPermit, "denied, anonymous or impersonated"),
     (PassReason::NotFound, "gets of objects that do not exist"),
     (PassReason::TooOld, "compacted resourceVersions"),
@@ -33,6 +36,7 @@ pub(super) fn render(report: &Report) -> String {
         return align(&lines);
     }
     add_shares(&mut lines, report);
+    add_event_reads(&mut lines, report);
     let title =
         "Route these workloads first, and restart their pods. A namespace's label applies to all its pods:";
     add_clients(&mut lines, title, "COMMAND", &report.route);
@@ -65,6 +69,19 @@ fn add_shares(lines: &mut Vec<String>, report: &Report) {
         let known = EXPLANATIONS.into_iter().find(|(known, _)| known.label() == reason);
         let explanation = known.map_or("", |(_, explanation)| explanation);
         lines.push(format!("  {reason}\t{count}\t{}\t{explanation}", percent(count, reads)));
+    }
+}
+
+fn add_event_reads(lines: &mut Vec<String>, report: &Report) {
+    let Counts { reads, served, .. } = report.event_reads;
+    if served > 0 {
+        lines.push(format!(
+            "\nReads of Events: {reads}, of which mirrors would serve {}. Each list reads a whole namespace from etcd.",
+            percent(served, reads)
+        ));
+    }
+    if let Some(step) = &report.next_step {
+        lines.push(format!("Next step: {}; see {}.", step.action, step.guide));
     }
 }
 
