@@ -1,7 +1,7 @@
 //! Forecasts from two scrapes of an apiserver's `/metrics` how much of its CPU time weir would save.
 //!
 //! 1. [`scrape`] adds up the counters of each resource, and [`interval`] takes the difference of two scrapes.
-//! 2. [`work`] multiplies each count by a measured [weight](weights).
+//! 2. [`work`] multiplies each count by a measured [weight](weights). [`events`] adds the reads of Events from etcd.
 //! 3. [`setup`] estimates which part of that work would move to weir, and what weir would add.
 //! 4. [`forecast`] turns those sums into shares.
 //!
@@ -9,6 +9,8 @@
 //! that no metric counts, such as TLS handshakes, is thereby spread over the counted work.
 
 mod cluster;
+mod event_costs;
+mod events;
 mod forecast;
 mod interval;
 mod sample;

@@ -3,10 +3,12 @@
 
 use serde::Serialize;
 
+use super::events::{EVENTS, EventReads};
 use super::interval::Interval;
 use super::setup::{Effect, Setup};
 use super::weights::{ApiserverWeights, Weights};
 use super::work::Work;
+use crate::commands::advise::pollers;
 
 /// The range reaches this far to each side. Equal runs of the whole cluster have differed by 11 points.
 const MARGIN: f64 = 0.15;
@@ -94,6 +96,14 @@ impl Forecast {
         let direct_effect = Setup::KubeletsDirect.effect(interval, &work, weights);
         let all_moved = Outcome::new(&all_effect, total, cores);
         let kubelets_direct = Outcome::new(&direct_effect, total, cores);
+        let mut warnings = warnings(interval, weights, scale);
+        if direct_effect.main_resource == EVENTS {
+            warnings.push(
+                "The metrics do not show who reads Events. weir serves job runners and other pollers, but not \
+                 kubectl. `weir advise AUDIT_LOG` tells them apart."
+                    .to_owned(),
+            );
+        }
         Self {
             seconds: thousandths(interval.seconds),
             apiserver_cores: thousandths(cores),
@@ -103,7 +113,7 @@ impl Forecast {
             next_step: NextStep::new(all_moved.verdict, kubelets_direct.verdict, direct_effect.main_resource),
             all_moved,
             kubelets_direct,
-            warnings: warnings(interval, weights, scale),
+            warnings,
         }
     }
 }
@@ -122,9 +132,10 @@ fn weighted_times(interval: &Interval, work: &[Work<'_>], weights: &ApiserverWei
     });
 
     let scraped_mib = interval.scraped_bytes as f64 / f64::from(1 << 20);
-    let rest: [(&'static str, f64); 6] = [
+    let rest: [(&'static str, f64); 7] = [
         ("other deliveries", others.iter().map(|(_, time)| time).sum()),
         ("lists and initial events", work.iter().map(|work| work.listing_time(weights)).sum()),
+        ("reads of Events from etcd", EventReads::new(interval).time()),
         ("gets", work.iter().map(|work| work.get_time(weights)).sum()),
         ("writes", work.iter().map(|work| work.write_time(weights)).sum()),
         ("tokens and reviews", work.iter().map(|work| work.credential_time(weights)).sum()),
@@ -190,6 +201,9 @@ impl NextStep {
             ),
             (_, _, "endpointslices" | "services") => {
                 ("move kube-proxy".to_owned(), "docs/guides/kube-proxy.md")
+            }
+            (_, _, EVENTS) => {
+                ("route the job runners and other workloads that read events".to_owned(), pollers::GUIDE)
             }
             _ => (format!("route the workloads that read {resource}"), "docs/guides/pods.md"),
         };

@@ -30,7 +30,7 @@ pub(super) struct Interval {
     /// The size of a scrape. The apiserver has produced one in the interval.
     pub(super) scraped_bytes: u64,
     pub(super) counts: Counts,
-    /// The watches that are open at the end.
+    /// The watches that are open at the end, and the objects that exist then.
     pub(super) open: Counts,
     /// The counts since the apiserver's start, if it compresses streaming lists.
     pub(super) with_compression: Option<Counts>,

@@ -68,6 +68,12 @@ pub(super) enum Counter {
     /// Listed objects. From 1.37 on, the second counter includes the first.
     ListedFromCache,
     ListedFromStorage,
+    /// Objects that lists have read, before their selectors.
+    Scanned,
+    /// Changes that the apiserver has got from etcd. Without a watch cache, each watch gets its own.
+    Decoded,
+    /// The objects in etcd, as of the last minute.
+    Objects,
     /// Watches that have ended or are open.
     Watches,
     /// The open watches that select one object. An ended watch has the scope of its route, and so is not told apart.
@@ -115,6 +121,11 @@ impl Counts {
     fn add(&mut self, counter: Counter, sample: &Sample<'_>) {
         *self.0.entry(resource_of(sample)).or_default().entry(counter).or_default() += sample.value;
     }
+
+    fn raise(&mut self, counter: Counter, sample: &Sample<'_>) {
+        let count = self.0.entry(resource_of(sample)).or_default().entry(counter).or_default();
+        *count = count.max(sample.value);
+    }
 }
 
 /// The state of one apiserver process.
@@ -130,7 +141,7 @@ pub(super) struct Scrape {
     /// The size as the apiserver wrote it: without compression, in UTF-8 and with LF.
     pub(super) bytes: u64,
     pub(super) counts: Counts,
-    /// Only the watches that are open now.
+    /// Only the watches that are open now, and the objects that exist.
     pub(super) open: Counts,
     /// The metrics of `REQUIRED` and `OPTIONAL` that the scrape has, or whose absence means zero.
     found: BTreeSet<&'static str>,
@@ -157,7 +168,7 @@ impl Scrape {
             if scrape.bytes > max_bytes {
                 return Err(ScrapeError::TooLarge);
             }
-            if scrape.counts.0.len() > MAX_RESOURCES {
+            if scrape.counts.0.len().max(scrape.open.0.len()) > MAX_RESOURCES {
                 return Err(ScrapeError::TooManyResources);
             }
             line.clear();
@@ -201,6 +212,10 @@ impl Scrape {
                 }
             }
             OPEN_REQUESTS => {}
+            // Some releases have both.
+            "apiserver_storage_objects" | "apiserver_resource_objects" => {
+                self.open.raise(Counter::Objects, sample);
+            }
             name => {
                 let Some(counter) = plain_counter(name) else { return };
                 self.counts.add(counter, sample);
@@ -220,6 +235,8 @@ fn plain_counter(metric: &str) -> Option<Counter> {
         "apiserver_watch_list_duration_seconds_count" => Some(Counter::StreamingLists),
         "apiserver_cache_list_returned_objects_total" => Some(Counter::ListedFromCache),
         "apiserver_storage_list_returned_objects_total" => Some(Counter::ListedFromStorage),
+        "apiserver_storage_list_fetched_objects_total" => Some(Counter::Scanned),
+        "apiserver_storage_events_received_total" => Some(Counter::Decoded),
         _ => None,
     }
 }

@@ -3,6 +3,8 @@
 //! Metrics do not name clients. The control plane's part follows from the number of changes, and the
 //! kubelets' part from the watches that only they have.
 
+use super::event_costs::WEIR_PER_SAVED;
+use super::events::{EVENTS, EventReads};
 use super::interval::Interval;
 use super::scrape::{Counter, Counts};
 use super::weights::Weights;
@@ -48,10 +50,13 @@ impl Setup {
             if self == Self::AllMoved {
                 total.weir += work.passed_requests() * weights.weir.passed_request;
             }
-            if !self.mirrors(work.resource) {
-                continue;
-            }
-            let effect = self.effect_of_mirror(interval, work, weights, direct_read_share);
+            let effect = match work.resource {
+                EVENTS => self.effect_of_events(&EventReads::new(interval), weights),
+                _ if self.mirrors(work.resource) => {
+                    self.effect_of_mirror(interval, work, weights, direct_read_share)
+                }
+                _ => continue,
+            };
             total.saved += effect.saved;
             total.weir += effect.weir;
             if effect.saved > largest {
@@ -92,6 +97,17 @@ impl Setup {
         }
     }
 
+    /// The readers of Events are pods, which move in either setup.
+    fn effect_of_events(self, reads: &EventReads, weights: &Weights) -> Effect<'static> {
+        if !reads.is_sustained() {
+            return Effect { saved: 0.0, weir: 0.0, main_resource: EVENTS };
+        }
+        let saved = reads.saved_time(self.processes());
+        let exchanges = reads.requests() + self.processes() * reads.writes;
+        let weir = (exchanges * weights.weir.passed_request).max(saved * WEIR_PER_SAVED);
+        Effect { saved, weir, main_resource: EVENTS }
+    }
+
     /// A streaming list of one object takes its first state from a direct read, while the budget for those lasts.
     fn direct_read_share(self, interval: &Interval, work: &[Work<'_>]) -> f64 {
         let budget = DIRECT_READS_PER_SECOND * self.processes() * interval.seconds;
@@ -108,7 +124,7 @@ impl Setup {
 
     fn mirrors(self, resource: &str) -> bool {
         match resource {
-            "" | "events" | "leases" => false,
+            "" | "leases" => false,
             "secrets" => self == Self::AllMoved,
             _ => true,
         }

@@ -8,11 +8,12 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde_json::json;
 
+use super::events::EventReads;
 use super::forecast::{Forecast, Range, Verdict};
 use super::interval::{Interval, IntervalError};
 use super::scrape::{Counter, Scrape, ScrapeError};
-use super::text;
 use super::weights::Weights;
+use super::{event_costs, text};
 use crate::saved_text::windows_forms;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -131,6 +132,55 @@ apiserver_watch_list_duration_seconds_count{resource="configmaps"} 1000
     // The watches take 1 s, and their direct reads would take 0.5 s. All of them are those of kubelets.
     assert_eq!(forecast.all_moved.saving.high, Range::around((0.5 - 0.025) / 1.25).high);
     assert_eq!(forecast.kubelets_direct.saving.high, Range::around(0.0).high);
+}
+
+/// Lists of one pod's Events among 10,000, and new Events.
+fn polled_events(lists: u32, writes: u32) -> String {
+    format!(
+        "apiserver_request_total{{resource=\"events\",scope=\"namespace\",verb=\"LIST\"}} {lists}\n\
+         apiserver_storage_list_fetched_objects_total{{resource=\"events\"}} {lists}e4\n\
+         apiserver_request_total{{group=\"events.k8s.io\",resource=\"events\",verb=\"POST\"}} {writes}\n"
+    )
+}
+
+#[test]
+fn polled_events_pay_without_the_kubelets_and_point_to_the_job_runners() {
+    let forecast = forecast(13, &polled_events(100, 125));
+    assert!(share_of(&forecast, "reads of Events from etcd") > 0.9);
+    assert_eq!([forecast.all_moved.verdict, forecast.kubelets_direct.verdict], [Verdict::Pays; 2]);
+    let text = text::render(&forecast);
+    assert!(text.contains("read events; see docs/guides/job-runners.md"), "{text}");
+    assert!(text.contains("who reads Events") && text.contains("AUDIT_LOG"), "{text}");
+}
+
+#[test]
+fn lists_of_events_are_saved_only_if_they_start_a_mirror_and_share_proofs() {
+    let low = |lists, writes| forecast(13, &polled_events(lists, writes)).kubelets_direct.saving.low;
+    assert_eq!(low(9, 125), 0.0, "too few for a mirror");
+    assert_eq!(low(20, 0), 0.0, "each list needs a comparison of its own");
+    assert!(0.0 < low(150, 0) && low(150, 0) < low(150, 125));
+}
+
+#[test]
+fn watches_of_events_cost_their_start_and_each_new_event() {
+    let watches = r#"apiserver_longrunning_requests{resource="events",verb="WATCH"} 200
+apiserver_resource_objects{resource="events"} 2000
+apiserver_storage_objects{resource="events"} 2000
+apiserver_storage_objects{resource="namespaces"} 4
+"#;
+    let written = r#"apiserver_request_total{resource="events",verb="POST"} 400
+apiserver_storage_events_received_total{resource="events"} 80000
+"#;
+    let time = |samples: &str| {
+        let before = scrape(&page(1_000, 100, 10, ""));
+        let after = scrape(&page(1_000, 125, 20, samples));
+        EventReads::new(&Interval::between(&before, &after, MINUTE).unwrap()).time()
+    };
+    assert_eq!(time(watches), 200.0 * 500.0 * event_costs::SCANNED_BY_WATCH);
+    assert_eq!(time(written), 80_000.0 * event_costs::DECODED_BY_WATCH);
+    let forecast = forecast(16, &format!("{watches}{written}"));
+    assert_eq!(forecast.kubelets_direct.verdict, Verdict::Pays);
+    assert_eq!(forecast.next_step.guide, "docs/guides/job-runners.md");
 }
 
 #[test]
