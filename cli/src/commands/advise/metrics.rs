@@ -9,10 +9,12 @@
 //! that no metric counts, such as TLS handshakes, is thereby spread over the counted work.
 
 mod cluster;
+mod counts;
 mod event_costs;
 mod events;
 mod forecast;
 mod interval;
+mod names;
 mod sample;
 mod scrape;
 mod setup;

@@ -4,13 +4,11 @@
 //! decodes each new Event of the namespace for itself. This work comes on top of the requests and deliveries that
 //! every resource has. Those are taken to pay for weir's probes, and do not count as saved.
 
+use super::counts::Counter;
 use super::event_costs as costs;
 use super::interval::Interval;
-use super::scrape::Counter;
+use super::names::EVENTS;
 use crate::commands::advise::pollers::READS_PER_MINUTE;
-
-/// The name of Events of both API groups.
-pub(super) const EVENTS: &str = "events";
 
 /// The counts of Events over the interval.
 pub(super) struct EventReads {

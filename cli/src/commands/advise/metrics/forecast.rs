@@ -2,9 +2,11 @@
 //! the JSON.
 
 use serde::Serialize;
+use weir_core::GroupResource;
 
-use super::events::{EVENTS, EventReads};
+use super::events::EventReads;
 use super::interval::Interval;
+use super::names::EVENTS;
 use super::setup::{Effect, Setup};
 use super::weights::{ApiserverWeights, Weights};
 use super::work::Work;
@@ -45,6 +47,9 @@ pub(super) struct CpuShare {
     pub(super) work: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) resource: Option<String>,
+    /// The resource's API group, unless that is the core group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) group: Option<String>,
     pub(super) share: f64,
 }
 
@@ -125,10 +130,10 @@ fn weighted_times(interval: &Interval, work: &[Work<'_>], weights: &ApiserverWei
     deliveries.retain(|(_, time)| *time > 0.0);
     deliveries.sort_by(|a, b| b.1.total_cmp(&a.1));
     let others = deliveries.split_off(deliveries.len().min(LISTED_RESOURCES));
-    let listed = deliveries.into_iter().map(|(resource, share)| CpuShare {
-        work: "deliveries",
-        resource: Some(resource.to_owned()),
-        share,
+    let listed = deliveries.into_iter().map(|(name, share)| {
+        let GroupResource { group, resource } = GroupResource::parse(name);
+        let group = (!group.is_empty()).then(|| group.to_string());
+        CpuShare { work: "deliveries", resource: Some(resource.to_string()), group, share }
     });
 
     let scraped_mib = interval.scraped_bytes as f64 / f64::from(1 << 20);
@@ -141,7 +146,7 @@ fn weighted_times(interval: &Interval, work: &[Work<'_>], weights: &ApiserverWei
         ("tokens and reviews", work.iter().map(|work| work.credential_time(weights)).sum()),
         ("the rest", interval.seconds * weights.idle_second + scraped_mib * weights.scraped_mib),
     ];
-    listed.chain(rest.map(|(work, share)| CpuShare { work, resource: None, share })).collect()
+    listed.chain(rest.map(|(work, share)| CpuShare { work, resource: None, group: None, share })).collect()
 }
 
 fn warnings(interval: &Interval, weights: &Weights, scale: f64) -> Vec<String> {
@@ -199,7 +204,7 @@ impl NextStep {
                 "move the kubelets, which a managed cluster does not allow".to_owned(),
                 "docs/guides/kubelets.md",
             ),
-            (_, _, "endpointslices" | "services") => {
+            (_, _, "endpointslices.discovery.k8s.io" | "services") => {
                 ("move kube-proxy".to_owned(), "docs/guides/kube-proxy.md")
             }
             (_, _, EVENTS) => {

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use super::scrape::{Counts, Scrape};
+use super::counts::Counts;
+use super::scrape::Scrape;
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum IntervalError {
@@ -65,7 +66,7 @@ impl Interval {
             cpu_seconds,
             minor_release: after.minor_release,
             scraped_bytes: before.bytes,
-            counts: after.counts.since(&before.counts),
+            counts: after.counts.since(&before.counts).with_plurals(&after.counts),
             open: after.open.clone(),
             with_compression: after.compresses_streaming_lists.then(|| after.counts.clone()),
             warnings: after.warnings(),

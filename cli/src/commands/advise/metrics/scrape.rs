@@ -1,8 +1,9 @@
 //! Reads one scrape of an apiserver's `/metrics`, and keeps only the sums that the forecast needs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io::{self, BufRead, BufReader, Read};
 
+use super::counts::{Counter, Counts};
 use super::sample::Sample;
 use crate::commands::advise::unpack::unpack;
 
@@ -10,11 +11,9 @@ use crate::commands::advise::unpack::unpack;
 pub(super) const MAX_BYTES: u64 = 1 << 30;
 /// A longer line is read in pieces, none of which is a sample.
 const MAX_LINE_BYTES: u64 = 1 << 20;
-/// With the limit of a name and 15 counters each, the resources take about 60 MiB. A scrape with more is
+/// With the limit of a name and 20 counters each, the resources take about 100 MiB. A scrape with more is
 /// refused.
 const MAX_RESOURCES: usize = 100_000;
-/// Kubernetes' limit for a plural.
-const MAX_NAME_CHARS: usize = 63;
 
 const CPU: &str = "process_cpu_seconds_total";
 const START: &str = "process_start_time_seconds";
@@ -23,7 +22,8 @@ const OPEN_REQUESTS: &str = "apiserver_longrunning_requests";
 const EVENTS: &str = "apiserver_watch_events_total";
 const EVENT_BYTES: &str = "apiserver_watch_events_sizes_sum";
 const INITIAL_EVENTS: &str = "apiserver_init_events_total";
-const CHANGES: &str = "apiserver_watch_cache_events_dispatched_total";
+/// The counter of dispatched events would include etcd's progress notifications, of which each change can cause one.
+const CHANGES: &str = "apiserver_watch_cache_events_received_total";
 /// This histogram takes an observation in every nanosecond. A scrape has no other clock.
 const NANOSECONDS: &str = "apiserver_flowcontrol_priority_level_seat_utilization_count";
 
@@ -52,80 +52,6 @@ pub(super) enum ScrapeError {
         "the metric {0} is missing; the scrape is incomplete or not of a kube-apiserver, or the metric is disabled"
     )]
     MissingMetric(&'static str),
-}
-
-/// A sum over the series of one resource.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Counter {
-    /// Events sent to watchers, with initial events and bookmarks.
-    Events,
-    EventBytes,
-    /// Objects that the watch cache has considered for the start of a watch, before the watch's selectors.
-    InitialEvents,
-    StreamingLists,
-    /// Changes of objects, however many watchers each has.
-    Changes,
-    /// Listed objects. From 1.37 on, the second counter includes the first.
-    ListedFromCache,
-    ListedFromStorage,
-    /// Objects that lists have read, before their selectors.
-    Scanned,
-    /// Changes that the apiserver has got from etcd. Without a watch cache, each watch gets its own.
-    Decoded,
-    /// The objects in etcd, as of the last minute.
-    Objects,
-    /// Watches that have ended or are open.
-    Watches,
-    /// The open watches that select one object. An ended watch has the scope of its route, and so is not told apart.
-    NamedWatches,
-    /// Lists of all namespaces.
-    ClusterLists,
-    OtherLists,
-    /// Gets, and all requests of no other counter.
-    Gets,
-    Writes,
-    Tokens,
-    Reviews,
-}
-
-/// Sums by resource. A resource is named by its plural alone, since not every metric of every release has the
-/// group.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Counts(BTreeMap<String, BTreeMap<Counter, f64>>);
-
-impl Counts {
-    pub(super) fn get(&self, resource: &str, counter: Counter) -> f64 {
-        self.0.get(resource).and_then(|sums| sums.get(&counter)).copied().unwrap_or_default()
-    }
-
-    /// The share of a resource's watches that a counter has.
-    pub(super) fn share_of_watches(&self, resource: &str, counter: Counter) -> f64 {
-        (self.get(resource, counter) / self.get(resource, Counter::Watches).max(1.0)).min(1.0)
-    }
-
-    pub(super) fn resources(&self) -> impl Iterator<Item = &str> {
-        self.0.keys().map(String::as_str)
-    }
-
-    /// The growth of every sum.
-    pub(super) fn since(&self, before: &Self) -> Self {
-        let mut growth = self.clone();
-        for (resource, sums) in &mut growth.0 {
-            for (counter, sum) in sums {
-                *sum = (*sum - before.get(resource, *counter)).max(0.0);
-            }
-        }
-        growth
-    }
-
-    fn add(&mut self, counter: Counter, sample: &Sample<'_>) {
-        *self.0.entry(resource_of(sample)).or_default().entry(counter).or_default() += sample.value;
-    }
-
-    fn raise(&mut self, counter: Counter, sample: &Sample<'_>) {
-        let count = self.0.entry(resource_of(sample)).or_default().entry(counter).or_default();
-        *count = count.max(sample.value);
-    }
 }
 
 /// The state of one apiserver process.
@@ -168,7 +94,7 @@ impl Scrape {
             if scrape.bytes > max_bytes {
                 return Err(ScrapeError::TooLarge);
             }
-            if scrape.counts.0.len().max(scrape.open.0.len()) > MAX_RESOURCES {
+            if scrape.counts.resource_count().max(scrape.open.resource_count()) > MAX_RESOURCES {
                 return Err(ScrapeError::TooManyResources);
             }
             line.clear();
@@ -252,33 +178,10 @@ fn request_counter(sample: &Sample<'_>) -> Counter {
         "LIST" if sample.label("scope") == "cluster" => Counter::ClusterLists,
         "LIST" => Counter::OtherLists,
         "POST" if sample.label("subresource") == "token" => Counter::Tokens,
-        "POST" if sample.label("resource").ends_with("reviews") => Counter::Reviews,
+        "POST" if matches!(sample.label("group"), "authentication.k8s.io" | "authorization.k8s.io") => {
+            Counter::Reviews
+        }
         "POST" | "PUT" | "PATCH" | "APPLY" | "DELETE" | "DELETECOLLECTION" => Counter::Writes,
         _ => Counter::Gets,
-    }
-}
-
-/// The plural in a sample's labels, without characters that could control a terminal. Older releases name a
-/// resource by its kind, by its prefix in etcd, or with its group.
-fn resource_of(sample: &Sample<'_>) -> String {
-    let plural = match (sample.label("resource"), sample.label("kind")) {
-        ("", "") => match sample.label("resource_prefix").rsplit('/').next().unwrap_or_default() {
-            "minions" => "nodes".to_owned(),
-            "specs" => "services".to_owned(),
-            plural => plural.to_owned(),
-        },
-        ("", kind) => plural_of(&kind.to_ascii_lowercase()),
-        (resource, _) => resource.split('.').next().unwrap_or_default().to_owned(),
-    };
-    plural.chars().filter(char::is_ascii_graphic).take(MAX_NAME_CHARS).collect()
-}
-
-/// Guesses a plural as `meta.UnsafeGuessKindToResource` does.
-fn plural_of(kind: &str) -> String {
-    match kind.strip_suffix('y') {
-        Some(stem) => format!("{stem}ies"),
-        None if kind == "endpoints" => kind.to_owned(),
-        None if kind.ends_with('s') => format!("{kind}es"),
-        None => format!("{kind}s"),
     }
 }

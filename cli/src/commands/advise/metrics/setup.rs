@@ -3,16 +3,18 @@
 //! Metrics do not name clients. The control plane's part follows from the number of changes, and the
 //! kubelets' part from the watches that only they have.
 
+use super::counts::{Counter, Counts};
 use super::event_costs::WEIR_PER_SAVED;
-use super::events::{EVENTS, EventReads};
+use super::events::EventReads;
 use super::interval::Interval;
-use super::scrape::{Counter, Counts};
+use super::names::EVENTS;
 use super::weights::Weights;
 use super::work::Work;
 
 /// The apiserver's own informers, the controller manager and the scheduler stay direct, and each may get a
 /// change.
 const CONTROL_PLANE_WATCHERS: f64 = 3.0;
+const RUNTIME_CLASSES: &str = "runtimeclasses.node.k8s.io";
 /// The default of `--direct-reads`.
 const DIRECT_READS_PER_SECOND: f64 = 100.0;
 
@@ -124,7 +126,7 @@ impl Setup {
 
     fn mirrors(self, resource: &str) -> bool {
         match resource {
-            "" | "leases" => false,
+            "" | "leases.coordination.k8s.io" => false,
             "secrets" => self == Self::AllMoved,
             _ => true,
         }
@@ -138,9 +140,12 @@ impl Setup {
         let of_kubelets = match resource {
             "configmaps" => return 1.0 - open.share_of_watches(resource, Counter::NamedWatches),
             // Each kubelet has one watch of each of these. Hardly another client watches RuntimeClasses.
-            "pods" | "nodes" | "services" | "csidrivers" | "runtimeclasses" | "podcertificaterequests" => {
-                watches.get("runtimeclasses", Counter::Watches)
-            }
+            "pods"
+            | "nodes"
+            | "services"
+            | "csidrivers.storage.k8s.io"
+            | RUNTIME_CLASSES
+            | "podcertificaterequests.certificates.k8s.io" => watches.get(RUNTIME_CLASSES, Counter::Watches),
             _ => 0.0,
         };
         1.0 - (of_kubelets / watches.get(resource, Counter::Watches).max(1.0)).min(1.0)

@@ -8,10 +8,11 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde_json::json;
 
+use super::counts::Counter;
 use super::events::EventReads;
 use super::forecast::{Forecast, Range, Verdict};
 use super::interval::{Interval, IntervalError};
-use super::scrape::{Counter, Scrape, ScrapeError};
+use super::scrape::{Scrape, ScrapeError};
 use super::weights::Weights;
 use super::{event_costs, text};
 use crate::saved_text::windows_forms;
@@ -19,7 +20,7 @@ use crate::saved_text::windows_forms;
 const MINUTE: Duration = Duration::from_secs(60);
 /// 1,000 changes, each for the control plane and 100 other watchers.
 const SLICES: &str = r#"apiserver_watch_events_total{resource="endpointslices"} 103000
-apiserver_watch_cache_events_dispatched_total{resource="endpointslices"} 1000
+apiserver_watch_cache_events_received_total{resource="endpointslices"} 1000
 apiserver_request_total{resource="endpointslices",verb="PUT"} 1000
 "#;
 
@@ -31,7 +32,7 @@ fn page(started_at: u32, uptime: u32, cpu_seconds: u32, samples: &str) -> String
          apiserver_flowcontrol_priority_level_seat_utilization_count{{priority_level=\"new\"}} 1\n\
          apiserver_request_total 0\napiserver_longrunning_requests 0\napiserver_watch_events_total 0\n\
          apiserver_watch_events_sizes_sum 0\napiserver_init_events_total 0\n\
-         apiserver_watch_cache_events_dispatched_total 0\n{samples}\
+         apiserver_watch_cache_events_received_total 0\n{samples}\
          process_cpu_seconds_total {cpu_seconds}\nprocess_start_time_seconds {started_at}\n"
     )
 }
@@ -197,7 +198,7 @@ apiserver_watch_events_total{resource="leases"} 5000
 #[test]
 fn deliveries_to_the_control_plane_are_not_saved() {
     let samples = r#"apiserver_watch_events_total{resource="pods"} 300000
-apiserver_watch_cache_events_dispatched_total{resource="pods"} 100000
+apiserver_watch_cache_events_received_total{resource="pods"} 100000
 "#;
     assert_eq!(forecast(20, samples).all_moved.saving.low, 0.0);
 }
@@ -257,11 +258,52 @@ fn the_labels_of_older_releases_name_the_same_resources() {
     let samples = r#"apiserver_watch_events_total{group="discovery.k8s.io",kind="EndpointSlice",version="v1"} 1
 apiserver_init_events_total{resource="endpointslices.discovery.k8s.io"} 2
 apiserver_cache_list_returned_objects_total{resource_prefix="/services/specs"} 3
+apiserver_cache_list_returned_objects_total{resource_prefix="/a.test/services"} 4
+apiserver_cache_list_returned_objects_total{resource_prefix="/deployments"} 5
+apiserver_watch_events_total{group="events.k8s.io",kind="Event"} 6
+apiserver_request_total{group="events.k8s.io",resource="events",verb="WATCH"} 1
 "#;
-    let counts = scrape(&page(1, 1, 1, samples)).counts;
-    assert_eq!(counts.get("endpointslices", Counter::Events), 1.0);
-    assert_eq!(counts.get("endpointslices", Counter::InitialEvents), 2.0);
+    let after = scrape(&page(1, 2, 2, samples));
+    let counts = Interval::between(&scrape(&page(1, 1, 1, "")), &after, MINUTE).unwrap().counts;
+    assert_eq!(counts.get("services.a.test", Counter::ListedFromCache), 4.0);
+    assert_eq!(counts.get("deployments.apps", Counter::ListedFromCache), 5.0);
+    assert_eq!(counts.get("events", Counter::Events), 6.0);
+    assert_eq!(counts.get("endpointslices.discovery.k8s.io", Counter::Events), 1.0);
+    assert_eq!(counts.get("endpointslices.discovery.k8s.io", Counter::InitialEvents), 2.0);
     assert_eq!(counts.get("services", Counter::ListedFromCache), 3.0);
+}
+
+#[test]
+fn a_custom_resource_keeps_its_name_and_group() {
+    for (label, plural, expected) in [
+        ("kind=\"Gateway\"", "gateways", "gateways"),
+        ("kind=\"Policy\"", "policies", "policies"),
+        ("kind=\"Index\"", "indices", "indices"),
+        ("kind=\"Person\"", "people", "Person"),
+        ("kind=\"Service\"", "services", "services"),
+        ("resource=\"services\"", "services", "services"),
+        ("resource=\"events\"", "events", "events"),
+        ("resource=\"secrets\"", "secrets", "secrets"),
+    ] {
+        let samples = format!(
+            "apiserver_watch_events_total{{group=\"a.test\",{label}}} 100000\n\
+             apiserver_longrunning_requests{{group=\"a.test\",resource=\"{plural}\",verb=\"WATCH\"}} 1\n\
+             apiserver_request_total{{group=\"a.test\",resource=\"gatewayclasses\",verb=\"GET\"}} 1\n\
+             apiserver_request_total{{group=\"b.test\",resource=\"persons\",verb=\"GET\"}} 1\n"
+        );
+        let forecast = forecast(10, &samples);
+        assert_eq!(forecast.next_step.action, format!("route the workloads that read {expected}.a.test"));
+        let row = &serde_json::to_value(&forecast).unwrap()["cpu"][0];
+        assert_eq!([&row["resource"], &row["group"]], [expected, "a.test"]);
+    }
+}
+
+#[test]
+fn a_change_counts_once_although_the_cache_dispatches_a_notification_too() {
+    let dispatched = "apiserver_watch_cache_events_dispatched_total{resource=\"endpointslices\"} 2000\n";
+    let after = scrape(&page(1, 2, 2, &format!("{SLICES}{dispatched}")));
+    let counts = Interval::between(&scrape(&page(1, 1, 1, "")), &after, MINUTE).unwrap().counts;
+    assert_eq!(counts.get("endpointslices.discovery.k8s.io", Counter::Changes), 1_000.0);
 }
 
 #[test]
@@ -301,7 +343,7 @@ fn a_scrape_may_be_compressed_and_come_from_windows() {
     let page = page(1_000, 100, 10, SLICES);
     let expected = scrape(&page);
     assert_eq!((expected.cpu_seconds, expected.minor_release), (10.0, Some(37)));
-    assert_eq!(expected.counts.get("endpointslices", Counter::Writes), 1_000.0);
+    assert_eq!(expected.counts.get("endpointslices.discovery.k8s.io", Counter::Writes), 1_000.0);
     for form in windows_forms(&page) {
         let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
         encoder.write_all(&form).unwrap();

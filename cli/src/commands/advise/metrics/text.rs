@@ -11,7 +11,8 @@ pub(super) fn render(forecast: &Forecast) -> String {
     ];
     for row in &forecast.cpu {
         let resource = row.resource.as_ref().map(|resource| format!(" of {resource}")).unwrap_or_default();
-        lines.push(format!("{}{resource}\t{:.0}%", row.work, row.share * 100.0));
+        let group = row.group.as_ref().map(|group| format!(".{group}")).unwrap_or_default();
+        lines.push(format!("{}{resource}{group}\t{:.0}%", row.work, row.share * 100.0));
     }
     lines.extend([
         "\nSETUP\tAPISERVER SAVES\tWEIR NEEDS\tVERDICT".to_owned(),

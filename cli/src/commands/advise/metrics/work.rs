@@ -1,7 +1,7 @@
 //! The apiserver's work on one resource, as counts and as CPU time by the weights.
 
+use super::counts::Counter;
 use super::interval::Interval;
-use super::scrape::Counter;
 use super::weights::ApiserverWeights;
 
 /// The counts of one resource over the interval.
@@ -88,12 +88,11 @@ impl<'a> Work<'a> {
 
     pub(super) fn write_time(&self, weights: &ApiserverWeights) -> f64 {
         let weight = match self.resource {
-            "leases" => weights.lease_write,
+            "leases.coordination.k8s.io" => weights.lease_write,
             "events" => weights.event_write,
             // Like a pod, these are large, and many fields of theirs have managers.
-            "pods" | "nodes" | "deployments" | "replicasets" | "daemonsets" | "statefulsets" | "jobs" => {
-                weights.pod_write
-            }
+            "pods" | "nodes" | "deployments.apps" | "replicasets.apps" | "daemonsets.apps"
+            | "statefulsets.apps" | "jobs.batch" => weights.pod_write,
             _ => weights.other_write,
         };
         self.writes * weight
