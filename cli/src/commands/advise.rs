@@ -49,12 +49,12 @@ pub(crate) struct AdviseArguments {
     /// Without one, or for `-`, standard input is read.
     #[arg(value_name = "AUDIT_LOG")]
     logs: Vec<PathBuf>,
-    /// Forecast the saving of CPU time instead, by reading the apiserver's /metrics twice. Changes nothing in
-    /// the cluster.
+    /// Forecast the saving of CPU time instead, from the apiservers' /metrics. Reads them up to 16 times at each
+    /// end of the interval, to find all apiservers. Changes nothing in the cluster.
     #[arg(long, conflicts_with_all = ["logs", "metrics"])]
     from_cluster: bool,
-    /// Forecast the saving of CPU time from two saved scrapes of one apiserver's /metrics, plain or gzip, of
-    /// up to 1 GiB each.
+    /// Forecast the saving of CPU time from two saved scrapes of one apiserver's /metrics, or two exports of
+    /// several apiservers from Prometheus. Plain or gzip, of up to 1 GiB each.
     #[arg(long, num_args = 2, value_names = ["BEFORE", "AFTER"], action = ArgAction::Set, conflicts_with = "logs")]
     metrics: Vec<PathBuf>,
     /// Time between the two scrapes. With --metrics, it counts only if the scrapes do not tell.

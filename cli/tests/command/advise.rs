@@ -1,7 +1,10 @@
 //! Tests of `weir advise`: its inputs, outputs and exit codes. The forecast is tested beside its code.
 
 use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::net::{TcpListener, TcpStream};
 use std::path::Path;
+use std::thread;
 
 use assert_cmd::Command;
 use serde_json::{Value, json};
@@ -103,6 +106,65 @@ fn unusable_scrapes_are_usage_errors_that_name_the_cause() {
         assert_eq!((code, report.as_str()), (Some(2), ""), "{cause}");
         assert!(log.contains(cause), "{log}");
     }
+}
+
+/// Runs `weir advise --from-cluster` before a balancer that closes each connection after one response. `respond`
+/// gets the number of a scrape, and returns its text, or `None` for 503. Returns the forecast and the number of scrapes.
+fn advise_behind_balancer(respond: fn(u32) -> Option<String>) -> (Value, u32) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    let balancer = thread::spawn(move || {
+        let mut scrapes = 0;
+        for mut stream in listener.incoming().map(Result::unwrap) {
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            let head = lines.take_while(|line| !line.is_empty()).collect::<String>();
+            if head == "stop" {
+                break;
+            }
+            assert!(head.starts_with("GET /metrics "), "{head}");
+            let (status, body) = respond(scrapes).map_or((503, String::new()), |body| (200, body));
+            scrapes += 1;
+            let length = body.len();
+            write!(
+                stream,
+                "HTTP/1.1 {status} \r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{body}"
+            )
+            .unwrap();
+        }
+        scrapes
+    });
+    let kubeconfig = tempfile::NamedTempFile::new().unwrap();
+    let config = json!({
+        "current-context": "c", "contexts": [{"name": "c", "context": {"cluster": "c"}}],
+        "clusters": [{"name": "c", "cluster": {"server": format!("http://{address}")}}],
+    });
+    fs::write(&kubeconfig, config.to_string()).unwrap();
+    let path = kubeconfig.path().to_str().unwrap();
+    let (code, report, log) =
+        advise(&["-o", "json", "--from-cluster", "--duration", "1s", "--kubeconfig", path], "");
+    assert_eq!(code, Some(0), "{log}");
+    TcpStream::connect(address).unwrap().write_all(b"stop\r\n\r\n").unwrap();
+    (serde_json::from_str(&report).unwrap(), balancer.join().unwrap())
+}
+
+#[test]
+fn all_apiservers_behind_a_balancer_are_added_up() {
+    let (report, scrapes) =
+        advise_behind_balancer(|number| Some(scrape(1_000 + number % 3 * 100, number, 0)));
+    assert_eq!((&report["apiservers"], scrapes), (&json!(3), 16 + 3));
+    assert!(!report["warnings"].to_string().contains("left out"), "{report}");
+}
+
+#[test]
+fn the_restart_of_one_apiserver_leaves_the_forecast_of_the_other() {
+    let (report, scrapes) = advise_behind_balancer(|number| match (number % 2, number) {
+        (0, _) => Some(scrape(1_000, number, 0)),
+        (_, ..12) => Some(scrape(1_100, number, 0)),
+        (_, 12..20) => None,
+        _ => Some(scrape(9_000, number, 0)),
+    });
+    assert_eq!((&report["apiservers"], scrapes), (&json!(1), 12 + 16));
+    assert!(report["warnings"].to_string().contains("restarted in the interval"), "{report}");
 }
 
 #[test]

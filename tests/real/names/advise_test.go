@@ -18,6 +18,7 @@ func TestAdviseForecastsFromTheApiserversMetrics(t *testing.T) {
 	admin.Get(t, "/api/v1/namespaces?watch=1&resourceVersion=0&timeoutSeconds=1")
 	code, stdout, stderr := run(t, "advise", "--from-cluster", "--duration", "1s", "-o", "json", "--kubeconfig", kubeconfig(t, cluster.AdminToken))
 	var forecast struct {
+		APIServers              int
 		Seconds, APIServerCores float64
 		Saving                  struct{ Low, High float64 }
 		Warnings                []string
@@ -25,7 +26,7 @@ func TestAdviseForecastsFromTheApiserversMetrics(t *testing.T) {
 	if err := json.Unmarshal([]byte(stdout), &forecast); err != nil || code != 0 {
 		t.Fatalf("exit code %d: %v\n%s%s", code, err, stdout, stderr)
 	}
-	if forecast.Seconds <= 0 || forecast.APIServerCores <= 0 || forecast.Saving.Low >= forecast.Saving.High {
+	if forecast.APIServers != 1 || forecast.Seconds <= 0 || forecast.APIServerCores <= 0 || forecast.Saving.Low >= forecast.Saving.High {
 		t.Errorf("the forecast has no figures:\n%s", stdout)
 	}
 	for _, warning := range forecast.Warnings {

@@ -1,6 +1,6 @@
-//! Forecasts from two scrapes of an apiserver's `/metrics` how much of its CPU time weir would save.
+//! Forecasts from two scrapes of each apiserver's `/metrics` how much of their CPU time weir would save.
 //!
-//! 1. [`scrape`] adds up the counters of each resource, and [`interval`] takes the difference of two scrapes.
+//! 1. [`export`] reads a [`scrape`] of each apiserver, and [`interval`] adds up the differences of two scrapes.
 //! 2. [`work`] multiplies each count by a measured [weight](weights). [`events`] adds the reads of Events from etcd.
 //! 3. [`setup`] estimates which part of that work would move to weir, and what weir would add.
 //! 4. [`forecast`] turns those sums into shares.
@@ -12,9 +12,11 @@ mod cluster;
 mod counts;
 mod event_costs;
 mod events;
+mod export;
 mod forecast;
 mod interval;
 mod names;
+mod round;
 mod sample;
 mod scrape;
 mod setup;
@@ -30,9 +32,10 @@ use std::time::Duration;
 
 use weir_upstream::Origin;
 
+use self::export::ScrapeError;
 use self::forecast::Forecast;
 use self::interval::Interval;
-use self::scrape::{Scrape, ScrapeError};
+use self::scrape::Scrape;
 use self::weights::Weights;
 use crate::error::CliError;
 use crate::output::{self, OutputFormat};
@@ -65,8 +68,8 @@ pub(super) async fn from_cluster(
     print(&interval, format)
 }
 
-fn read_file(path: &Path) -> Result<Scrape, CliError> {
-    let scrape = File::open(path).map_err(ScrapeError::Read).and_then(Scrape::read);
+fn read_file(path: &Path) -> Result<Vec<Scrape>, CliError> {
+    let scrape = File::open(path).map_err(ScrapeError::Read).and_then(export::read);
     scrape.map_err(|error| CliError::usage(&format!("--metrics {}", path.display()), error))
 }
 

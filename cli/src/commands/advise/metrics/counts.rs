@@ -81,6 +81,21 @@ impl Counts {
         renamed
     }
 
+    /// Adds the sums of another apiserver, times `factor`. Every apiserver counts all changes and objects, so those
+    /// count once.
+    pub(super) fn merge(&mut self, other: &Self, factor: f64) {
+        for (resource, sums) in &other.0 {
+            let own = self.0.entry(resource.clone()).or_default();
+            for (counter, sum) in sums {
+                let total = own.entry(*counter).or_default();
+                *total = match counter {
+                    Counter::Changes | Counter::Objects => total.max(sum * factor),
+                    _ => *total + sum * factor,
+                };
+            }
+        }
+    }
+
     pub(super) fn resource_count(&self) -> usize {
         self.0.len()
     }

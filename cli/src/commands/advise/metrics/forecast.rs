@@ -27,6 +27,8 @@ const LISTED_RESOURCES: usize = 5;
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Forecast {
+    /// The apiservers that were scraped twice. All figures are their sums.
+    pub(super) apiservers: usize,
     pub(super) seconds: f64,
     pub(super) apiserver_cores: f64,
     /// The release on which the weights were measured.
@@ -110,6 +112,7 @@ impl Forecast {
             );
         }
         Self {
+            apiservers: interval.apiservers,
             seconds: thousandths(interval.seconds),
             apiserver_cores: thousandths(cores),
             weights_release: format!("1.{}", weights.minor_release),
@@ -137,6 +140,7 @@ fn weighted_times(interval: &Interval, work: &[Work<'_>], weights: &ApiserverWei
     });
 
     let scraped_mib = interval.scraped_bytes as f64 / f64::from(1 << 20);
+    let idle_seconds = interval.seconds * interval.apiservers as f64;
     let rest: [(&'static str, f64); 7] = [
         ("other deliveries", others.iter().map(|(_, time)| time).sum()),
         ("lists and initial events", work.iter().map(|work| work.listing_time(weights)).sum()),
@@ -144,7 +148,7 @@ fn weighted_times(interval: &Interval, work: &[Work<'_>], weights: &ApiserverWei
         ("gets", work.iter().map(|work| work.get_time(weights)).sum()),
         ("writes", work.iter().map(|work| work.write_time(weights)).sum()),
         ("tokens and reviews", work.iter().map(|work| work.credential_time(weights)).sum()),
-        ("the rest", interval.seconds * weights.idle_second + scraped_mib * weights.scraped_mib),
+        ("the rest", idle_seconds * weights.idle_second + scraped_mib * weights.scraped_mib),
     ];
     listed.chain(rest.map(|(work, share)| CpuShare { work, resource: None, group: None, share })).collect()
 }

@@ -14,6 +14,8 @@ use crate::names::built_in_resources;
 
 /// The name of Events of both API groups, which are one collection in etcd.
 pub(super) const EVENTS: &str = "events";
+/// Each kubelet and each apiserver watches this resource, and hardly another client does.
+pub(super) const RUNTIME_CLASSES: &str = "runtimeclasses.node.k8s.io";
 /// Kubernetes' limits for a plural and a group, and the dot between them.
 const MAX_NAME_CHARS: usize = 63 + 1 + 253;
 /// So many names with the stem of a kind are searched for an irregular plural.

@@ -6,6 +6,8 @@ pub(super) struct Sample<'a> {
     /// The text between the braces.
     labels: &'a str,
     pub(super) value: f64,
+    /// The text after the value.
+    timestamp: &'a str,
 }
 
 impl<'a> Sample<'a> {
@@ -17,10 +19,17 @@ impl<'a> Sample<'a> {
             Some(rest) => rest.rsplit_once('}')?,
             None => ("", rest),
         };
-        let value: f64 = rest.split_ascii_whitespace().next()?.parse().ok()?;
+        let mut words = rest.split_ascii_whitespace();
+        let value: f64 = words.next()?.parse().ok()?;
+        let timestamp = words.next().unwrap_or_default();
         // The bound keeps all sums and products finite.
         let is_count = (0.0..=u64::MAX as f64).contains(&value);
-        (is_count && !name.is_empty()).then_some(Self { name, labels, value })
+        (is_count && !name.is_empty()).then_some(Self { name, labels, value, timestamp })
+    }
+
+    /// The time since 1970 at which Prometheus has scraped the sample.
+    pub(super) fn milliseconds(&self) -> Option<u64> {
+        self.timestamp.parse().ok()
     }
 
     /// The value of a label with its escapes as they are, or `""` if the sample does not have the label.
@@ -56,7 +65,7 @@ mod tests {
     fn a_label_is_not_mistaken_for_part_of_another() {
         let line = r#"a_total{note="\",resource=\"no} \\",subresource="status",resource="pods"} 1e+03 17"#;
         let sample = Sample::parse(line).unwrap();
-        assert_eq!((sample.name, sample.value), ("a_total", 1_000.0));
+        assert_eq!((sample.name, sample.value, sample.milliseconds()), ("a_total", 1_000.0, Some(17)));
         assert_eq!([sample.label("resource"), sample.label("verb")], ["pods", ""]);
     }
 

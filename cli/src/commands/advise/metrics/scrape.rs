@@ -1,19 +1,12 @@
-//! Reads one scrape of an apiserver's `/metrics`, and keeps only the sums that the forecast needs.
+//! The metrics of one apiserver process, of which only the sums that the forecast needs are kept.
 
 use std::collections::BTreeSet;
-use std::io::{self, BufRead, BufReader, Read};
 
 use super::counts::{Counter, Counts};
 use super::sample::Sample;
-use crate::commands::advise::unpack::unpack;
 
-/// The limit of a scrape, compressed or not. It is read line by line, so this bounds time rather than memory.
-pub(super) const MAX_BYTES: u64 = 1 << 30;
-/// A longer line is read in pieces, none of which is a sample.
-const MAX_LINE_BYTES: u64 = 1 << 20;
-/// With the limit of a name and 20 counters each, the resources take about 100 MiB. A scrape with more is
-/// refused.
-const MAX_RESOURCES: usize = 100_000;
+/// The apiserver computes its start from the machine's boot time in whole seconds, which moves when the clock steps.
+const MAX_CLOCK_STEP_SECONDS: f64 = 2.0;
 
 const CPU: &str = "process_cpu_seconds_total";
 const START: &str = "process_start_time_seconds";
@@ -35,36 +28,22 @@ const OPTIONAL: [(&str, &str); 3] = [
     (CHANGES, "deliveries to the control plane count as saved, and the saving may be too high"),
 ];
 
-#[derive(Debug, thiserror::Error)]
-pub(super) enum ScrapeError {
-    #[error("cannot read it")]
-    Read(#[source] io::Error),
-    #[error("it is larger than 1 GiB; remove the lines that contain _bucket")]
-    TooLarge,
-    #[error("it has more than {MAX_RESOURCES} resources")]
-    TooManyResources,
-    #[error(
-        "it is not a scrape of /metrics, plain or gzip; save one with `kubectl get --raw /metrics`, as a user who may \
-         get that path"
-    )]
-    NoScrape,
-    #[error(
-        "the metric {0} is missing; the scrape is incomplete or not of a kube-apiserver, or the metric is disabled"
-    )]
-    MissingMetric(&'static str),
-}
-
 /// The state of one apiserver process.
 #[derive(Debug, Default)]
 pub(super) struct Scrape {
+    /// The label `instance` of an export, or empty.
+    pub(super) instance: String,
     /// In seconds since 1970. It identifies the process.
     pub(super) started_at: f64,
     pub(super) cpu_seconds: f64,
     /// The seconds since shortly after the start, unless flow control is off.
     pub(super) uptime: Option<f64>,
+    /// The time of the scrape in seconds, if an export or the caller knows it.
+    pub(super) taken_at: Option<f64>,
+    shares_process: bool,
     pub(super) minor_release: Option<u32>,
     pub(super) compresses_streaming_lists: bool,
-    /// The size as the apiserver wrote it: without compression, in UTF-8 and with LF.
+    /// The size of the samples: without compression, in UTF-8 and with LF.
     pub(super) bytes: u64,
     pub(super) counts: Counts,
     /// Only the watches that are open now, and the objects that exist.
@@ -74,55 +53,64 @@ pub(super) struct Scrape {
 }
 
 impl Scrape {
-    /// Reads text or gzip, with either kind of line end.
-    pub(super) fn read(input: impl Read) -> Result<Self, ScrapeError> {
-        Self::read_text(unpack(input).map_err(ScrapeError::Read)?, MAX_BYTES)
+    pub(super) fn of_instance(instance: String) -> Self {
+        Self { instance, ..Self::default() }
     }
 
-    pub(super) fn read_text(input: impl Read, max_bytes: u64) -> Result<Self, ScrapeError> {
-        let mut input = BufReader::new(input);
-        let mut scrape = Self::default();
-        let mut has_samples = false;
-        let mut line = Vec::new();
-        while input.by_ref().take(MAX_LINE_BYTES).read_until(b'\n', &mut line).map_err(ScrapeError::Read)? > 0
-        {
-            scrape.bytes += line.len() as u64 - u64::from(line.ends_with(b"\r\n"));
-            if let Some(sample) = str::from_utf8(&line).ok().and_then(Sample::parse) {
-                has_samples = true;
-                scrape.add(&sample);
-            }
-            if scrape.bytes > max_bytes {
-                return Err(ScrapeError::TooLarge);
-            }
-            if scrape.counts.resource_count().max(scrape.open.resource_count()) > MAX_RESOURCES {
-                return Err(ScrapeError::TooManyResources);
-            }
-            line.clear();
-        }
-        match REQUIRED.into_iter().find(|name| !scrape.found.contains(name)) {
-            None => Ok(scrape),
-            Some(name) if has_samples => Err(ScrapeError::MissingMetric(name)),
-            Some(_) => Err(ScrapeError::NoScrape),
-        }
+    /// The first of the required metrics that the scrape lacks.
+    pub(super) fn missing_metric(&self) -> Option<&'static str> {
+        REQUIRED.into_iter().find(|name| !self.found.contains(name))
     }
 
-    /// A sentence for each optional metric that is missing.
+    /// Whether the sample is a second start time, and so of another process.
+    pub(super) fn is_contradicted_by(&self, sample: &Sample<'_>) -> bool {
+        sample.name == START && self.found.contains(START)
+    }
+
+    /// By how many seconds the clock has stepped between two scrapes. `None` if they are of different processes.
+    pub(super) fn clock_step(&self, other: &Self) -> Option<f64> {
+        let is_same_instance =
+            self.instance == other.instance || self.instance.is_empty() || other.instance.is_empty();
+        let moved = (self.started_at - other.started_at).abs();
+        // A start has hundredths of a second, and those stay.
+        let is_whole = (moved - moved.round()).abs() < 0.005;
+        (is_same_instance && is_whole && moved.round() <= MAX_CLOCK_STEP_SECONDS).then_some(moved.round())
+    }
+
+    pub(super) fn resource_count(&self) -> usize {
+        self.counts.resource_count().max(self.open.resource_count())
+    }
+
+    /// A sentence for each optional metric that is missing, and for a process that is more than an apiserver.
     pub(super) fn warnings(&self) -> Vec<String> {
         let missing = OPTIONAL.into_iter().filter(|(name, _)| !self.found.contains(name));
-        missing
+        let mut warnings: Vec<_> = missing
             .map(|(name, consequence)| format!("The metric {name} is missing, so {consequence}."))
-            .collect()
+            .collect();
+        if self.shares_process {
+            warnings.push(
+                "The apiserver shares its process with other components, as in k3s. Their CPU time counts as the \
+                 apiserver's, so the saving and weir's cores are too high."
+                    .to_owned(),
+            );
+        }
+        warnings
     }
 
-    fn add(&mut self, sample: &Sample<'_>) {
+    pub(super) fn add(&mut self, sample: &Sample<'_>) {
         match sample.name {
-            CPU => self.cpu_seconds = sample.value,
+            CPU => {
+                self.cpu_seconds = sample.value;
+                self.taken_at = sample.milliseconds().map(|milliseconds| milliseconds as f64 / 1e3);
+            }
             START => self.started_at = sample.value,
             // The oldest priority level is as old as the process.
             NANOSECONDS => self.uptime = Some(self.uptime.unwrap_or_default().max(sample.value / 1e9)),
             "kubernetes_build_info" => {
                 self.minor_release = sample.label("minor").trim_end_matches('+').parse().ok();
+                self.shares_process |= sample.label("git_version").contains("k3s");
             }
+            "kubelet_running_pods" | "scheduler_pending_pods" => self.shares_process = true,
             "kubernetes_feature_enabled" if sample.label("name") == "WatchListCompression" => {
                 self.compresses_streaming_lists = sample.value > 0.0;
             }

@@ -7,14 +7,13 @@ use super::counts::{Counter, Counts};
 use super::event_costs::WEIR_PER_SAVED;
 use super::events::EventReads;
 use super::interval::Interval;
-use super::names::EVENTS;
+use super::names::{EVENTS, RUNTIME_CLASSES};
 use super::weights::Weights;
 use super::work::Work;
 
-/// The apiserver's own informers, the controller manager and the scheduler stay direct, and each may get a
-/// change.
-const CONTROL_PLANE_WATCHERS: f64 = 3.0;
-const RUNTIME_CLASSES: &str = "runtimeclasses.node.k8s.io";
+/// The controller manager and the scheduler stay direct, and each may get a change. So do each apiserver's own
+/// informers.
+const CONTROLLERS: f64 = 2.0;
 /// The default of `--direct-reads`.
 const DIRECT_READS_PER_SECOND: f64 = 100.0;
 
@@ -77,7 +76,8 @@ impl Setup {
         direct_read_share: f64,
     ) -> Effect<'a> {
         let Weights { apiserver, weir, .. } = weights;
-        let beyond_control_plane = (work.deliveries - CONTROL_PLANE_WATCHERS * work.changes).max(0.0);
+        let control_plane = CONTROLLERS + interval.apiservers as f64;
+        let beyond_control_plane = (work.deliveries - control_plane * work.changes).max(0.0);
         let deliveries =
             beyond_control_plane * self.moved_share(work.resource, &interval.open, &interval.open);
         // Each process watches the resource itself, unless no client reads it.
@@ -139,7 +139,7 @@ impl Setup {
         }
         let of_kubelets = match resource {
             "configmaps" => return 1.0 - open.share_of_watches(resource, Counter::NamedWatches),
-            // Each kubelet has one watch of each of these. Hardly another client watches RuntimeClasses.
+            // Each kubelet has one watch of each of these.
             "pods"
             | "nodes"
             | "services"

@@ -10,9 +10,10 @@ use serde_json::json;
 
 use super::counts::Counter;
 use super::events::EventReads;
+use super::export::{self, ScrapeError};
 use super::forecast::{Forecast, Range, Verdict};
 use super::interval::{Interval, IntervalError};
-use super::scrape::{Scrape, ScrapeError};
+use super::scrape::Scrape;
 use super::weights::Weights;
 use super::{event_costs, text};
 use crate::saved_text::windows_forms;
@@ -37,8 +38,8 @@ fn page(started_at: u32, uptime: u32, cpu_seconds: u32, samples: &str) -> String
     )
 }
 
-fn scrape(page: &str) -> Scrape {
-    Scrape::read(page.as_bytes()).unwrap()
+fn scrape(page: &str) -> Vec<Scrape> {
+    export::read(page.as_bytes()).unwrap()
 }
 
 fn without(page: &str, metric: &str) -> String {
@@ -321,6 +322,124 @@ fn scrapes_must_be_of_one_process_and_in_order() {
 }
 
 #[test]
+fn a_step_of_the_clock_makes_no_other_process() {
+    let started = |at: &str, uptime| scrape(&page(7_777, uptime, uptime, "").replace("7777", at));
+    let before = started("1700000000.37", 100);
+    for (at, is_same) in
+        [("1700000001.37", true), ("1699999999.37", true), ("1700000001.38", false), ("1700000009.37", false)]
+    {
+        assert_eq!(Interval::between(&before, &started(at, 160), MINUTE).is_ok(), is_same, "{at}");
+    }
+}
+
+#[test]
+fn apiservers_that_started_a_second_apart_are_not_mixed_up() {
+    let both = |pages: [String; 2]| pages.iter().flat_map(|page| scrape(page)).collect::<Vec<_>>();
+    let before = both([page(1_000, 100, 10, ""), page(1_001, 99, 500, "")]);
+    let after = both([page(1_001, 159, 503, ""), page(1_000, 160, 14, "")]);
+    let interval = Interval::between(&before, &after, MINUTE).unwrap();
+    assert_eq!((interval.apiservers, interval.cpu_seconds), (2, 7.0));
+}
+
+/// A page as Prometheus' `/federate` has it.
+fn exported(instance: &str, job: &str, milliseconds: u64, page: &str) -> String {
+    let target = format!("instance=\"{instance}\",job=\"{job}\"");
+    let samples = page.lines().filter(|line| !line.starts_with('#'));
+    let labelled = |line: &str| match line.split_once('{') {
+        Some((name, rest)) => format!("{name}{{{target},{rest} {milliseconds}\n"),
+        None => format!("{} {milliseconds}\n", line.replacen(' ', &format!("{{{target}}} "), 1)),
+    };
+    samples.map(labelled).collect()
+}
+
+#[test]
+fn an_export_is_added_up_by_instance() {
+    let export = |first: String, second: String| {
+        let kubelet = "process_cpu_seconds_total 9\nprocess_start_time_seconds 5\nkubelet_running_pods 1\n";
+        let targets = [
+            ("a", "api", &*first),
+            ("a", "copy", &*first),
+            ("a", "kubelet", kubelet),
+            ("b", "api", &*second),
+        ];
+        scrape(&targets.map(|(instance, job, page)| exported(instance, job, 0, page)).concat())
+    };
+    // Both have the same start. One has 40 s between its scrapes, and the other 80 s.
+    let before = export(page(1_000, 100, 10, ""), page(1_000, 100, 900, ""));
+    let twice = SLICES.replace("103000", "206000").replace(" 1000", " 2000");
+    let after = export(page(1_000, 140, 30, SLICES), page(1_000, 180, 908, &twice));
+    let interval = Interval::between(&before, &after, MINUTE).unwrap();
+    assert_eq!((interval.apiservers, interval.seconds, interval.cpu_seconds), (2, 60.0, 30.0 + 6.0));
+    let count = |counter| interval.counts.get("endpointslices.discovery.k8s.io", counter);
+    assert_eq!([count(Counter::Events), count(Counter::Changes)], [309_000.0, 1_500.0]);
+    assert!(interval.warnings.is_empty(), "{:?}", interval.warnings);
+    let text = text::render(&Forecast::new(&interval, &round_weights()));
+    assert!(
+        text.starts_with("2 apiservers were measured. Together they used 0.60 cores over 60 s."),
+        "{text}"
+    );
+}
+
+#[test]
+fn an_export_without_the_clock_of_flow_control_has_its_timestamps() {
+    let export = |milliseconds, cpu_seconds| {
+        let page = without(&page(1, 1, cpu_seconds, ""), "apiserver_flowcontrol");
+        scrape(&exported("a", "api", milliseconds, &page))
+    };
+    let interval = Interval::between(&export(5_000, 1), &export(35_000, 2), MINUTE).unwrap();
+    assert_eq!((interval.seconds, interval.has_own_clock), (30.0, true));
+}
+
+#[test]
+fn apiservers_that_no_label_tells_apart_are_refused() {
+    let joined = page(1_000, 100, 10, "") + &page(2_000, 100, 10, "");
+    assert!(matches!(export::read(joined.as_bytes()), Err(ScrapeError::SeveralProcesses)));
+}
+
+#[test]
+fn the_other_apiservers_give_an_answer_if_one_is_not_seen_twice() {
+    let all = |pages: &[String]| pages.iter().flat_map(|page| scrape(page)).collect::<Vec<_>>();
+    let before = all(&[page(1_000, 100, 10, ""), page(900, 200, 10, "")]);
+    let first = page(1_000, 160, 16, "");
+    for (after, warning) in [
+        (vec![first.clone(), page(1_130, 30, 5, "")], "restarted in the interval, and are left out: 1."),
+        (vec![first.clone()], "only once, and are left out: 1."),
+        (vec![first.clone(), page(900, 200, 10, "")], "only once, and are left out: 1."),
+        (vec![first.clone(), page(800, 360, 50, "")], "only once, and are left out: 2."),
+    ] {
+        let interval = Interval::between(&before, &all(&after), MINUTE).unwrap();
+        assert_eq!((interval.apiservers, interval.cpu_seconds), (1, 6.0));
+        assert!(
+            matches!(&interval.warnings[..], [only] if only.contains(warning)),
+            "{:?}",
+            interval.warnings
+        );
+    }
+}
+
+#[test]
+fn apiservers_with_few_of_the_kubelets_cause_a_warning() {
+    let warnings = |watches: u32| {
+        let samples = format!(
+            "apiserver_storage_objects{{resource=\"nodes\"}} 300\n\
+             apiserver_longrunning_requests{{resource=\"runtimeclasses\",verb=\"WATCH\"}} {watches}\n"
+        );
+        forecast(1, &samples).warnings.concat()
+    };
+    assert!(warnings(101).contains("only 100 of 300 nodes"), "{}", warnings(101));
+    assert!(!warnings(290).contains("nodes"), "{}", warnings(290));
+}
+
+#[test]
+fn a_process_with_further_components_causes_a_warning() {
+    for sample in
+        ["kubernetes_build_info{git_version=\"v1.37.1+k3s1\",minor=\"37\"} 1\n", "kubelet_running_pods 9\n"]
+    {
+        assert!(forecast(1, sample).warnings[0].contains("as in k3s"), "{sample}");
+    }
+}
+
+#[test]
 fn optional_metrics_may_be_missing() {
     let reduced = |page: &str| scrape(&without(&without(page, "apiserver_flowcontrol"), "apiserver_init"));
     let interval =
@@ -333,7 +452,7 @@ fn optional_metrics_may_be_missing() {
 fn an_apiserver_that_has_sent_no_initial_event_causes_no_warning() {
     let warnings = |disabled: u32| {
         let page = page(1, 1, 1, &format!("disabled_metrics_total {disabled}\n"));
-        scrape(&without(&page, "apiserver_init")).warnings().len()
+        scrape(&without(&page, "apiserver_init"))[0].warnings().len()
     };
     assert_eq!((warnings(0), warnings(1)), (0, 1));
 }
@@ -342,22 +461,22 @@ fn an_apiserver_that_has_sent_no_initial_event_causes_no_warning() {
 fn a_scrape_may_be_compressed_and_come_from_windows() {
     let page = page(1_000, 100, 10, SLICES);
     let expected = scrape(&page);
-    assert_eq!((expected.cpu_seconds, expected.minor_release), (10.0, Some(37)));
-    assert_eq!(expected.counts.get("endpointslices.discovery.k8s.io", Counter::Writes), 1_000.0);
+    assert_eq!((expected[0].cpu_seconds, expected[0].minor_release), (10.0, Some(37)));
+    assert_eq!(expected[0].counts.get("endpointslices.discovery.k8s.io", Counter::Writes), 1_000.0);
     for form in windows_forms(&page) {
         let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
         encoder.write_all(&form).unwrap();
         let compressed = encoder.finish().unwrap();
         for saved in [&form, &compressed] {
-            assert_eq!(format!("{:?}", Scrape::read(&saved[..]).unwrap()), format!("{expected:?}"));
+            assert_eq!(format!("{:?}", export::read(&saved[..]).unwrap()), format!("{expected:?}"));
         }
-        assert!(matches!(Scrape::read(&compressed[..compressed.len() / 2]), Err(ScrapeError::Read(_))));
+        assert!(matches!(export::read(&compressed[..compressed.len() / 2]), Err(ScrapeError::Read(_))));
     }
 }
 
 #[test]
 fn an_endless_input_ends_at_the_limit() {
-    assert!(matches!(Scrape::read_text(std::io::repeat(b'a'), 3 << 20), Err(ScrapeError::TooLarge)));
+    assert!(matches!(export::read_text(std::io::repeat(b'a'), 3 << 20), Err(ScrapeError::TooLarge)));
 }
 
 #[test]

@@ -5,8 +5,12 @@ use crate::output::align;
 
 pub(super) fn render(forecast: &Forecast) -> String {
     let Forecast { seconds, apiserver_cores, all_moved, kubelets_direct, next_step, .. } = forecast;
+    let subject = match forecast.apiservers {
+        1 => "1 apiserver was measured. It".to_owned(),
+        count => format!("{count} apiservers were measured. Together they"),
+    };
     let mut lines = vec![
-        format!("This apiserver used {apiserver_cores:.2} cores over {seconds:.0} s."),
+        format!("{subject} used {apiserver_cores:.2} cores over {seconds:.0} s."),
         "\nWORK\tCPU TIME".to_owned(),
     ];
     for row in &forecast.cpu {
@@ -21,7 +25,7 @@ pub(super) fn render(forecast: &Forecast) -> String {
         format!("\n{}", conclusion(all_moved.verdict, kubelets_direct.verdict)),
         format!("Next step: {}; see {}.", next_step.action, next_step.guide),
         "\nA quiet minute says nothing about rollouts and restarts, in which weir saves most.".to_owned(),
-        "The cores are for the clients of this one apiserver; weir may need three times as many. Memory is not forecast.".to_owned(),
+        "The cores are for the clients of the measured apiservers; weir may need three times as many. Memory is not forecast.".to_owned(),
     ]);
     lines.extend_from_slice(&forecast.warnings);
     align(&lines)

@@ -32,7 +32,6 @@ pub(super) struct Work<'a> {
 impl<'a> Work<'a> {
     pub(super) fn new(resource: &'a str, interval: &Interval) -> Self {
         let count = |counter| interval.counts.get(resource, counter);
-        let so_far = interval.with_compression.as_ref();
         // The weight of a watch includes the bookmark that ends its initial events.
         let events = (count(Counter::Events) - count(Counter::StreamingLists)).max(0.0);
         // No metric tells how many of the considered objects were sent. The events are an upper bound.
@@ -42,8 +41,7 @@ impl<'a> Work<'a> {
             changes: count(Counter::Changes),
             deliveries: events - initial_events,
             event_bytes: count(Counter::EventBytes) / count(Counter::Events).max(1.0),
-            compressed_share: so_far
-                .map_or(0.0, |counts| counts.share_of_watches(resource, Counter::StreamingLists)),
+            compressed_share: interval.with_compression.share_of_watches(resource, Counter::StreamingLists),
             initial_events,
             skipped_objects: count(Counter::InitialEvents) - initial_events,
             listed_objects: count(Counter::ListedFromCache).max(count(Counter::ListedFromStorage)),
