@@ -15,7 +15,10 @@ mod events;
 mod export;
 mod forecast;
 mod interval;
+mod lists;
 mod names;
+#[cfg(test)]
+mod recorded_runs;
 mod round;
 mod sample;
 mod scrape;

@@ -29,9 +29,12 @@ pub(super) enum Counter {
     Watches,
     /// The open watches that select one object. An ended watch has the scope of its route, and so is not told apart.
     NamedWatches,
-    /// Lists of all namespaces.
-    ClusterLists,
-    OtherLists,
+    Lists,
+    /// Lists that the watch cache has served. The second counter replaces the first from 1.37 on.
+    CacheLists,
+    StorageListsFromCache,
+    /// Those of them that were consistent.
+    ConsistentLists,
     /// Gets, and all requests of no other counter.
     Gets,
     Writes,

@@ -30,7 +30,7 @@ impl EventReads {
         let in_namespace = stored(EVENTS) / stored("namespaces").max(1.0);
         Self {
             seconds: interval.seconds,
-            lists: count(Counter::ClusterLists) + count(Counter::OtherLists),
+            lists: count(Counter::Lists),
             opened_watches: count(Counter::Watches),
             open_watches: interval.open.get(EVENTS, Counter::Watches),
             scanned_by_lists: count(Counter::Scanned),

@@ -7,16 +7,18 @@ use weir_core::GroupResource;
 use super::events::EventReads;
 use super::interval::Interval;
 use super::names::EVENTS;
-use super::setup::{Effect, Setup};
+use super::setup::{Effect, Estimate, Setup};
 use super::weights::{ApiserverWeights, Weights};
 use super::work::Work;
 use crate::commands::advise::pollers;
 
 /// The range reaches this far to each side. Equal runs of the whole cluster have differed by 11 points.
 const MARGIN: f64 = 0.15;
-/// A saving below this share, or below [`LEAST_CORES`], is not worth another component.
+/// A saving below this share, or below [`LEAST_CORES`], is not worth moving the load to another component.
 const LEAST_SHARE: f64 = 0.2;
 const LEAST_CORES: f64 = 0.1;
+/// Doubtful reads get a warning from this share of the CPU time on.
+const NOTABLE_SHARE: f64 = 0.05;
 /// A slower machine is an unlikely cause if the CPU time is so many times that of the counted work.
 const SUSPECT_SCALE: f64 = 3.0;
 /// In a shorter interval, one garbage collection or the scrape itself can be most of the work.
@@ -61,6 +63,8 @@ pub(super) struct CpuShare {
 pub(super) struct Outcome {
     pub(super) saving: Range,
     pub(super) weir_cores: f64,
+    /// The upper end of weir's cores, which the verdict uses.
+    pub(super) weir_cores_high: f64,
     pub(super) verdict: Verdict,
 }
 
@@ -74,11 +78,13 @@ pub(super) struct Range {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) enum Verdict {
-    /// weir saves more CPU time than it uses, even at the low end of the range.
+    /// weir saves more CPU time than it uses, even at the low end of the saving and the high end of its cores.
     Pays,
     /// weir relieves the apiserver, but may use as much CPU time itself.
     MovesLoad,
     DoesNotPay,
+    /// Much of the CPU time goes to reads that weir serves to some clients only.
+    CannotTell,
 }
 
 #[derive(Debug, Serialize)]
@@ -99,18 +105,16 @@ impl Forecast {
         let cores = interval.cpu_seconds / interval.seconds;
         let scale = interval.cpu_seconds * 1e6 / total;
 
-        let all_effect = Setup::AllMoved.effect(interval, &work, weights);
-        let direct_effect = Setup::KubeletsDirect.effect(interval, &work, weights);
+        let estimate = |setup| Estimate { setup, interval, work: &work, weights }.total();
+        let (all_effect, _) = estimate(Setup::AllMoved);
+        let (direct_effect, main_resource) = estimate(Setup::KubeletsDirect);
         let all_moved = Outcome::new(&all_effect, total, cores);
         let kubelets_direct = Outcome::new(&direct_effect, total, cores);
+        let needs_kubelets = direct_effect.saved < all_effect.saved / 2.0;
+        let next_step =
+            NextStep::new([all_moved.verdict, kubelets_direct.verdict], needs_kubelets, main_resource);
         let mut warnings = warnings(interval, weights, scale);
-        if direct_effect.main_resource == EVENTS {
-            warnings.push(
-                "The metrics do not show who reads Events. weir serves job runners and other pollers, but not \
-                 kubectl. `weir advise AUDIT_LOG` tells them apart."
-                    .to_owned(),
-            );
-        }
+        warnings.extend(doubts(all_effect.doubtful / total, &next_step));
         Self {
             apiservers: interval.apiservers,
             seconds: thousandths(interval.seconds),
@@ -118,7 +122,7 @@ impl Forecast {
             weights_release: format!("1.{}", weights.minor_release),
             scale: thousandths(scale),
             cpu,
-            next_step: NextStep::new(all_moved.verdict, kubelets_direct.verdict, direct_effect.main_resource),
+            next_step,
             all_moved,
             kubelets_direct,
             warnings,
@@ -172,20 +176,46 @@ fn warnings(interval: &Interval, weights: &Weights, scale: f64) -> Vec<String> {
     warnings
 }
 
+/// The warnings about reads whose fate depends on their clients, which metrics do not show.
+fn doubts(doubtful_share: f64, next_step: &NextStep) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if doubtful_share >= NOTABLE_SHARE {
+        warnings.push(format!(
+            "Small consistent lists and gets take up to {:.0}% of the CPU time. weir serves them only if many \
+             clients send them, which the metrics cannot tell, so they raise only the high end of the saving. An \
+             audit log shows the clients: `weir advise AUDIT_LOG`.",
+            doubtful_share * 100.0
+        ));
+    }
+    if next_step.guide == pollers::GUIDE {
+        warnings.push(
+            "The metrics do not show who reads Events. weir serves job runners and other pollers, but not \
+             kubectl. `weir advise AUDIT_LOG` tells them apart."
+                .to_owned(),
+        );
+    }
+    warnings
+}
+
 impl Outcome {
     /// `total` is the weighted time of all the apiserver's work, which has really taken so many `cores`.
-    fn new(effect: &Effect<'_>, total: f64, cores: f64) -> Self {
+    fn new(effect: &Effect, total: f64, cores: f64) -> Self {
         let share = (effect.saved / total).clamp(0.0, 1.0);
-        let weir_cores = effect.weir / total * cores;
-        let saving = Range::around(share);
-        let verdict = if share < LEAST_SHARE || share * cores < LEAST_CORES {
-            Verdict::DoesNotPay
-        } else if saving.low * cores <= weir_cores {
-            Verdict::MovesLoad
-        } else {
+        let doubtful_share = effect.doubtful / total;
+        let saving =
+            Range { low: Range::around(share).low, high: Range::around(share + doubtful_share).high };
+        let verdict = if saving.low > effect.weir_at_most / total {
             Verdict::Pays
+        } else if doubtful_share >= LEAST_SHARE {
+            Verdict::CannotTell
+        } else if share < LEAST_SHARE || share * cores < LEAST_CORES {
+            Verdict::DoesNotPay
+        } else {
+            Verdict::MovesLoad
         };
-        Self { saving, weir_cores: thousandths(weir_cores), verdict }
+        let [weir_cores, weir_cores_high] =
+            [effect.weir, effect.weir_at_most].map(|time| thousandths(time / total * cores));
+        Self { saving, weir_cores, weir_cores_high, verdict }
     }
 }
 
@@ -196,22 +226,25 @@ impl Range {
 }
 
 impl NextStep {
-    /// Kubelets come last, since they are the hardest to move. `resource` is the one that saves most without
-    /// them.
-    fn new(all_moved: Verdict, kubelets_direct: Verdict, resource: &str) -> Self {
-        let (action, guide) = match (all_moved, kubelets_direct, resource) {
-            (Verdict::DoesNotPay, Verdict::DoesNotPay, _) => (
+    /// Kubelets come last, since they are the hardest to move. The verdicts are those with and without them, and
+    /// `resource` is the one that saves most without them.
+    fn new(verdicts: [Verdict; 2], needs_kubelets: bool, resource: &str) -> Self {
+        let (action, guide) = match (verdicts, resource) {
+            ([Verdict::DoesNotPay, Verdict::DoesNotPay], _) => (
                 "measure again during a rollout or a restart of nodes".to_owned(),
                 "docs/guides/will-weir-help.md",
             ),
-            (_, Verdict::DoesNotPay, _) => (
+            ([_, Verdict::CannotTell] | [Verdict::CannotTell, Verdict::DoesNotPay], _) => {
+                ("run weir advise on an audit log".to_owned(), "docs/guides/advise.md")
+            }
+            ([_, Verdict::DoesNotPay], _) if needs_kubelets => (
                 "move the kubelets, which a managed cluster does not allow".to_owned(),
                 "docs/guides/kubelets.md",
             ),
-            (_, _, "endpointslices.discovery.k8s.io" | "services") => {
+            (_, "endpointslices.discovery.k8s.io" | "services") => {
                 ("move kube-proxy".to_owned(), "docs/guides/kube-proxy.md")
             }
-            (_, _, EVENTS) => {
+            (_, EVENTS) => {
                 ("route the job runners and other workloads that read events".to_owned(), pollers::GUIDE)
             }
             _ => (format!("route the workloads that read {resource}"), "docs/guides/pods.md"),

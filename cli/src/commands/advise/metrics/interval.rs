@@ -40,6 +40,7 @@ pub(super) struct Interval {
     /// The size of one scrape of each apiserver, which has produced it in the interval.
     pub(super) scraped_bytes: u64,
     pub(super) counts: Counts,
+    pub(super) counts_consistent_lists: bool,
     /// The watches that are open at the end, and the objects that exist then.
     pub(super) open: Counts,
     /// The counts since their start, of the apiservers that compress streaming lists.
@@ -123,6 +124,7 @@ impl Interval {
             seconds: pairs.iter().map(seconds_of).sum::<f64>() / pairs.len() as f64,
             has_own_clock: pairs.iter().all(|pair| pair.seconds().is_some()),
             minor_release: pairs.iter().filter_map(|pair| pair.after.minor_release).max(),
+            counts_consistent_lists: pairs.iter().all(|pair| pair.after.counts_consistent_lists),
             ..Self::default()
         };
         for pair @ Pair { before, after } in pairs {

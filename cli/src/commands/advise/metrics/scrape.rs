@@ -43,6 +43,8 @@ pub(super) struct Scrape {
     shares_process: bool,
     pub(super) minor_release: Option<u32>,
     pub(super) compresses_streaming_lists: bool,
+    /// Without that metric, every list may have been consistent.
+    pub(super) counts_consistent_lists: bool,
     /// The size of the samples: without compression, in UTF-8 and with LF.
     pub(super) bytes: u64,
     pub(super) counts: Counts,
@@ -126,6 +128,13 @@ impl Scrape {
                 }
             }
             OPEN_REQUESTS => {}
+            "apiserver_watch_cache_consistent_read_total" => {
+                self.counts_consistent_lists = true;
+                self.counts.add(Counter::ConsistentLists, sample);
+            }
+            "apiserver_storage_list_total" if sample.label("storage") == "watchcache" => {
+                self.counts.add(Counter::StorageListsFromCache, sample);
+            }
             // Some releases have both.
             "apiserver_storage_objects" | "apiserver_resource_objects" => {
                 self.open.raise(Counter::Objects, sample);
@@ -147,6 +156,7 @@ fn plain_counter(metric: &str) -> Option<Counter> {
         INITIAL_EVENTS => Some(Counter::InitialEvents),
         CHANGES => Some(Counter::Changes),
         "apiserver_watch_list_duration_seconds_count" => Some(Counter::StreamingLists),
+        "apiserver_cache_list_total" => Some(Counter::CacheLists),
         "apiserver_cache_list_returned_objects_total" => Some(Counter::ListedFromCache),
         "apiserver_storage_list_returned_objects_total" => Some(Counter::ListedFromStorage),
         "apiserver_storage_list_fetched_objects_total" => Some(Counter::Scanned),
@@ -163,8 +173,7 @@ fn request_counter(sample: &Sample<'_>) -> Counter {
     }
     match sample.label("verb") {
         "WATCH" => Counter::Watches,
-        "LIST" if sample.label("scope") == "cluster" => Counter::ClusterLists,
-        "LIST" => Counter::OtherLists,
+        "LIST" => Counter::Lists,
         "POST" if sample.label("subresource") == "token" => Counter::Tokens,
         "POST" if matches!(sample.label("group"), "authentication.k8s.io" | "authorization.k8s.io") => {
             Counter::Reviews

@@ -13,6 +13,7 @@ use super::events::EventReads;
 use super::export::{self, ScrapeError};
 use super::forecast::{Forecast, Range, Verdict};
 use super::interval::{Interval, IntervalError};
+use super::lists::{DividedLists, Lists};
 use super::scrape::Scrape;
 use super::weights::Weights;
 use super::{event_costs, text};
@@ -75,7 +76,7 @@ fn share_of(forecast: &Forecast, work: &str) -> f64 {
 }
 
 #[test]
-fn many_deliveries_of_slices_pay_and_point_to_kube_proxy() {
+fn many_deliveries_of_slices_move_the_load_and_point_to_kube_proxy() {
     let forecast = forecast(10, SLICES);
     // Deliveries take 5.15 s, writes 2 s and idling 0.25 s. weir saves 98,000 deliveries, and sends 50
     // requests.
@@ -84,10 +85,10 @@ fn many_deliveries_of_slices_pay_and_point_to_kube_proxy() {
     let expected = Range::around((4.9 - 0.025) / 7.4);
     let json = serde_json::to_value(&forecast).unwrap();
     assert_eq!(json["saving"], json!({"low": expected.low, "high": expected.high}));
-    assert_eq!(json["kubeletsDirect"]["verdict"], "pays");
-    // 102,000 deliveries, 1,000 passed requests and two processes take 2.19 s, on a machine that is 10 / 7.4
-    // as slow.
-    assert_eq!(json["weirCores"], 0.118);
+    // 100,000 deliveries, 2,000 changes, 1,000 passed requests and two processes take 2.25 s, on a machine that
+    // is 10 / 7.4 as slow. The low end of the saving is 0.204 cores, and so lies between the two ends.
+    assert_eq!([&json["weirCores"], &json["weirCoresHigh"]], [0.122, 0.243]);
+    assert_eq!([&json["verdict"], &json["kubeletsDirect"]["verdict"]], ["movesLoad"; 2]);
     assert!(forecast.warnings.is_empty(), "{:?}", forecast.warnings);
     let text = text::render(&forecast);
     assert!(text.contains("deliveries of endpointslices"), "{text}");
@@ -183,6 +184,64 @@ apiserver_storage_events_received_total{resource="events"} 80000
     let forecast = forecast(16, &format!("{watches}{written}"));
     assert_eq!(forecast.kubelets_direct.verdict, Verdict::Pays);
     assert_eq!(forecast.next_step.guide, "docs/guides/job-runners.md");
+}
+
+/// Lists of pods that the watch cache has served, and the number of all pods.
+fn listed_pods(lists: u32, consistent: u32, objects: u32, pods: u32) -> String {
+    format!(
+        "apiserver_request_total{{resource=\"pods\",scope=\"namespace\",verb=\"LIST\"}} {lists}\n\
+         apiserver_storage_list_total{{resource=\"pods\",storage=\"watchcache\"}} {lists}\n\
+         apiserver_watch_cache_consistent_read_total{{resource=\"pods\"}} {consistent}\n\
+         apiserver_storage_list_returned_objects_total{{resource=\"pods\"}} {objects}\n\
+         apiserver_resource_objects{{resource=\"pods\"}} {pods}\n"
+    )
+}
+
+#[test]
+fn only_the_lists_count_as_served_that_cannot_be_small_and_consistent() {
+    let served = |samples: String| {
+        let interval =
+            Interval::between(&scrape(&page(1, 1, 1, "")), &scrape(&page(1, 2, 2, &samples)), MINUTE);
+        let Lists { requests, objects } = DividedLists::new("pods", &interval.unwrap()).served;
+        [requests, objects]
+    };
+    assert_eq!(served(listed_pods(100, 100, 15_000, 150)), [0.0, 0.0]);
+    assert_eq!(served(listed_pods(100, 0, 15_000, 150)), [100.0, 15_000.0], "resourceVersion=0");
+    assert_eq!(served(listed_pods(100, 100, 30_000, 300)), [100.0, 30_000.0]);
+    assert_eq!(served(listed_pods(100, 100, 30_000, 0)), [100.0, 30_000.0], "an outdated number of pods");
+    assert_eq!(served(listed_pods(100, 100, 30_000, 5_200)), [2.0, 10_400.0], "98 may have 200 pods");
+    assert_eq!(
+        served(listed_pods(1_100, 100, 16_000, 150)),
+        [1_000.0, 1_000.0],
+        "the others may have one pod"
+    );
+    assert_eq!(served(listed_pods(1, 0, 5_000, 5_000)), [0.0, 0.0], "a lone list");
+    assert_eq!(served(without(&listed_pods(100, 0, 15_000, 150), "apiserver_watch_cache")), [0.0, 0.0]);
+}
+
+#[test]
+fn polled_small_lists_get_no_verdict_but_a_pointer_to_the_audit_log() {
+    let small = forecast(2, &listed_pods(500, 500, 75_000, 150));
+    assert_eq!([small.all_moved.verdict, small.kubelets_direct.verdict], [Verdict::CannotTell; 2]);
+    assert_eq!((small.all_moved.saving.low, small.all_moved.saving.high), (0.0, 0.95));
+    let text = text::render(&small);
+    assert!(
+        text.contains("metrics cannot tell") && text.contains("Next step: run weir advise on an audit log"),
+        "{text}"
+    );
+
+    let large = forecast(2, &listed_pods(500, 500, 500_000, 1_000));
+    assert_eq!(large.kubelets_direct.verdict, Verdict::Pays);
+    assert_eq!(large.next_step.action, "route the workloads that read pods");
+}
+
+#[test]
+fn the_watches_of_kubelets_make_no_list_theirs() {
+    let renewals = r#"apiserver_request_total{resource="runtimeclasses",verb="WATCH"} 5
+apiserver_request_total{resource="pods",verb="WATCH"} 5
+"#;
+    let samples = listed_pods(500, 0, 500_000, 1_000) + renewals;
+    assert_eq!(forecast(6, &samples).kubelets_direct.verdict, Verdict::Pays);
 }
 
 #[test]

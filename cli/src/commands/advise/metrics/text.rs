@@ -25,7 +25,7 @@ pub(super) fn render(forecast: &Forecast) -> String {
         format!("\n{}", conclusion(all_moved.verdict, kubelets_direct.verdict)),
         format!("Next step: {}; see {}.", next_step.action, next_step.guide),
         "\nA quiet minute says nothing about rollouts and restarts, in which weir saves most.".to_owned(),
-        "The cores are for the clients of the measured apiservers; weir may need three times as many. Memory is not forecast.".to_owned(),
+        "Memory is not forecast.".to_owned(),
     ]);
     lines.extend_from_slice(&forecast.warnings);
     align(&lines)
@@ -36,19 +36,24 @@ fn outcome_row(setup: &str, outcome: &Outcome) -> String {
         Verdict::Pays => "pays",
         Verdict::MovesLoad => "only moves the load",
         Verdict::DoesNotPay => "does not pay",
+        Verdict::CannotTell => "cannot tell",
     };
     let low = outcome.saving.low * 100.0;
     let high = outcome.saving.high * 100.0;
-    format!("{setup}\t{low:.0}% to {high:.0}%\tat least {:.2} cores\t{verdict}", outcome.weir_cores)
+    let Outcome { weir_cores, weir_cores_high, .. } = outcome;
+    format!("{setup}\t{low:.0}% to {high:.0}%\t{weir_cores:.2} to {weir_cores_high:.2} cores\t{verdict}")
 }
 
 fn conclusion(all_moved: Verdict, kubelets_direct: Verdict) -> &'static str {
     match (all_moved, kubelets_direct) {
         (_, Verdict::Pays) => "weir would pay at this load: it would save more CPU time than it uses.",
-        (Verdict::Pays, _) => "weir would pay at this load only if the kubelets use it.",
+        (Verdict::Pays, _) => "weir would pay at this load if all clients use it, including the kubelets.",
+        (Verdict::CannotTell, _) | (_, Verdict::CannotTell) => {
+            "The metrics cannot tell whether weir would pay at this load: that depends on who sends the reads."
+        }
         (Verdict::DoesNotPay, Verdict::DoesNotPay) => {
             "weir would not pay at this load: it would save the apiserver too little CPU time."
         }
-        _ => "weir would not pay in total CPU time at this load, but it would relieve the apiserver.",
+        _ => "weir would relieve the apiserver at this load, but it may use as much CPU time as it saves.",
     }
 }

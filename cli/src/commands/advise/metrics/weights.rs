@@ -10,6 +10,10 @@ use serde::Deserialize;
 /// The weights by minor release of Kubernetes.
 const MEASURED: &str = include_str!("weights.json");
 
+/// weir's time for a TLS handshake, which `make bench-weights` does not measure. In the idle rows of `make
+/// bench-cluster`, each check of a forwarder cost weir 2 ms, and the apiserver's work about twice its weights.
+pub(super) const WEIR_HANDSHAKE: f64 = 1_000.0;
+
 #[derive(Debug, Deserialize)]
 pub(super) struct Weights {
     /// The release on which they were measured.
@@ -63,6 +67,13 @@ pub(super) struct WeirWeights {
     pub(super) passed_request: f64,
 }
 
+impl WeirWeights {
+    /// Taking one change from a feed. A passed request is two messages, and this is one.
+    pub(super) fn change(&self) -> f64 {
+        self.passed_request / 2.0
+    }
+}
+
 /// The weight of an event, which grows with its size.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -73,7 +84,12 @@ pub(super) struct SizedWeight {
 
 impl SizedWeight {
     pub(super) fn at(self, bytes: f64) -> f64 {
-        self.each + self.per_kib * bytes / 1_024.0
+        self.in_batch_of(1.0, bytes)
+    }
+
+    /// The weight of each of so many events that share one write to a socket.
+    pub(super) fn in_batch_of(self, events: f64, bytes: f64) -> f64 {
+        self.each / events + self.per_kib * bytes / 1_024.0
     }
 }
 

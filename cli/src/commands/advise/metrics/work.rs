@@ -2,6 +2,7 @@
 
 use super::counts::Counter;
 use super::interval::Interval;
+use super::lists::DividedLists;
 use super::weights::ApiserverWeights;
 
 /// The counts of one resource over the interval.
@@ -17,13 +18,12 @@ pub(super) struct Work<'a> {
     compressed_share: f64,
     pub(super) initial_events: f64,
     skipped_objects: f64,
-    pub(super) listed_objects: f64,
     pub(super) opened_watches: f64,
     /// Streaming lists of one object.
     pub(super) named_streaming_lists: f64,
-    pub(super) cluster_lists: f64,
-    other_lists: f64,
-    gets: f64,
+    pub(super) streaming_lists: f64,
+    pub(super) lists: DividedLists,
+    pub(super) gets: f64,
     writes: f64,
     tokens: f64,
     reviews: f64,
@@ -44,12 +44,11 @@ impl<'a> Work<'a> {
             compressed_share: interval.with_compression.share_of_watches(resource, Counter::StreamingLists),
             initial_events,
             skipped_objects: count(Counter::InitialEvents) - initial_events,
-            listed_objects: count(Counter::ListedFromCache).max(count(Counter::ListedFromStorage)),
             opened_watches: count(Counter::Watches),
             named_streaming_lists: count(Counter::StreamingLists)
                 * interval.open.share_of_watches(resource, Counter::NamedWatches),
-            cluster_lists: count(Counter::ClusterLists),
-            other_lists: count(Counter::OtherLists),
+            streaming_lists: count(Counter::StreamingLists),
+            lists: DividedLists::new(resource, interval),
             gets: count(Counter::Gets),
             writes: count(Counter::Writes),
             tokens: count(Counter::Tokens),
@@ -68,16 +67,14 @@ impl<'a> Work<'a> {
 
     /// The time for lists, and for opening watches and sending their initial events.
     pub(super) fn listing_time(&self, weights: &ApiserverWeights) -> f64 {
-        self.servable_listing_time(weights) + self.other_lists * weights.list
+        self.opening_time(weights) + self.lists.served.time(weights) + self.lists.doubtful.time(weights)
     }
 
-    /// Leaves out the requests for lists of one namespace or name, which weir usually sends to the apiserver.
-    pub(super) fn servable_listing_time(&self, weights: &ApiserverWeights) -> f64 {
+    /// The time for opening watches and sending their initial events.
+    pub(super) fn opening_time(&self, weights: &ApiserverWeights) -> f64 {
         self.opened_watches * weights.watch
             + self.initial_events * weights.initial_event.at(self.event_bytes)
             + self.skipped_objects * weights.skipped_object
-            + self.cluster_lists * weights.list
-            + self.listed_objects * weights.listed_object
     }
 
     pub(super) fn get_time(&self, weights: &ApiserverWeights) -> f64 {
@@ -101,8 +98,12 @@ impl<'a> Work<'a> {
         self.tokens * weights.token + self.reviews * weights.review
     }
 
-    /// The requests that weir would pass through.
+    /// The requests for objects that weir would pass through.
     pub(super) fn passed_requests(&self) -> f64 {
-        self.other_lists + self.gets + self.writes + self.tokens + self.reviews
+        self.lists.doubtful.requests + self.gets + self.writes
+    }
+
+    pub(super) fn credential_requests(&self) -> f64 {
+        self.tokens + self.reviews
     }
 }
