@@ -45,6 +45,7 @@ fn a_missing_file_or_another_format_is_a_usage_error() {
     for (argument, stdin, cause) in [
         ("/nonexistent/audit.log", "", "No such file"),
         ("-", "time,verb\n", "found no audit event; expected JSON"),
+        ("-", &scrape(1_000, 10, 0), "use --metrics BEFORE AFTER"),
     ] {
         let (code, report, log) = advise(&[argument], stdin);
         assert_eq!((code, report.as_str()), (Some(2), ""));

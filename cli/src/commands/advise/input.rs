@@ -24,7 +24,7 @@ pub(super) enum InputError {
     Read(#[from] io::Error),
     #[error(
         "found no audit event; expected JSON events with requestURI and verb, plain or gzip, as kube-apiserver writes \
-         them with --audit-log-format=json"
+         them with --audit-log-format=json; for scrapes of /metrics, use --metrics BEFORE AFTER"
     )]
     NoEvents,
 }
