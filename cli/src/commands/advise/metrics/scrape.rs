@@ -1,20 +1,12 @@
-//! Reads one scrape of an apiserver's `/metrics`, and keeps only the sums that the forecast needs.
+//! The metrics of one apiserver process, of which only the sums that the forecast needs are kept.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, BufRead, BufReader, Read};
+use std::collections::BTreeSet;
 
+use super::counts::{Counter, Counts};
 use super::sample::Sample;
-use crate::commands::advise::unpack::unpack;
 
-/// The limit of a scrape, compressed or not. It is read line by line, so this bounds time rather than memory.
-pub(super) const MAX_BYTES: u64 = 1 << 30;
-/// A longer line is read in pieces, none of which is a sample.
-const MAX_LINE_BYTES: u64 = 1 << 20;
-/// With the limit of a name and 15 counters each, the resources take about 60 MiB. A scrape with more is
-/// refused.
-const MAX_RESOURCES: usize = 100_000;
-/// Kubernetes' limit for a plural.
-const MAX_NAME_CHARS: usize = 63;
+/// The apiserver computes its start from the machine's boot time in whole seconds, which moves when the clock steps.
+const MAX_CLOCK_STEP_SECONDS: f64 = 2.0;
 
 const CPU: &str = "process_cpu_seconds_total";
 const START: &str = "process_start_time_seconds";
@@ -23,7 +15,8 @@ const OPEN_REQUESTS: &str = "apiserver_longrunning_requests";
 const EVENTS: &str = "apiserver_watch_events_total";
 const EVENT_BYTES: &str = "apiserver_watch_events_sizes_sum";
 const INITIAL_EVENTS: &str = "apiserver_init_events_total";
-const CHANGES: &str = "apiserver_watch_cache_events_dispatched_total";
+/// The counter of dispatched events would include etcd's progress notifications, of which each change can cause one.
+const CHANGES: &str = "apiserver_watch_cache_events_received_total";
 /// This histogram takes an observation in every nanosecond. A scrape has no other clock.
 const NANOSECONDS: &str = "apiserver_flowcontrol_priority_level_seat_utilization_count";
 
@@ -35,157 +28,91 @@ const OPTIONAL: [(&str, &str); 3] = [
     (CHANGES, "deliveries to the control plane count as saved, and the saving may be too high"),
 ];
 
-#[derive(Debug, thiserror::Error)]
-pub(super) enum ScrapeError {
-    #[error("cannot read it")]
-    Read(#[source] io::Error),
-    #[error("it is larger than 1 GiB; remove the lines that contain _bucket")]
-    TooLarge,
-    #[error("it has more than {MAX_RESOURCES} resources")]
-    TooManyResources,
-    #[error(
-        "it is not a scrape of /metrics, plain or gzip; save one with `kubectl get --raw /metrics`, as a user who may \
-         get that path"
-    )]
-    NoScrape,
-    #[error(
-        "the metric {0} is missing; the scrape is incomplete or not of a kube-apiserver, or the metric is disabled"
-    )]
-    MissingMetric(&'static str),
-}
-
-/// A sum over the series of one resource.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Counter {
-    /// Events sent to watchers, with initial events and bookmarks.
-    Events,
-    EventBytes,
-    /// Objects that the watch cache has considered for the start of a watch, before the watch's selectors.
-    InitialEvents,
-    StreamingLists,
-    /// Changes of objects, however many watchers each has.
-    Changes,
-    /// Listed objects. From 1.37 on, the second counter includes the first.
-    ListedFromCache,
-    ListedFromStorage,
-    /// Watches that have ended or are open.
-    Watches,
-    /// The open watches that select one object. An ended watch has the scope of its route, and so is not told apart.
-    NamedWatches,
-    /// Lists of all namespaces.
-    ClusterLists,
-    OtherLists,
-    /// Gets, and all requests of no other counter.
-    Gets,
-    Writes,
-    Tokens,
-    Reviews,
-}
-
-/// Sums by resource. A resource is named by its plural alone, since not every metric of every release has the
-/// group.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Counts(BTreeMap<String, BTreeMap<Counter, f64>>);
-
-impl Counts {
-    pub(super) fn get(&self, resource: &str, counter: Counter) -> f64 {
-        self.0.get(resource).and_then(|sums| sums.get(&counter)).copied().unwrap_or_default()
-    }
-
-    /// The share of a resource's watches that a counter has.
-    pub(super) fn share_of_watches(&self, resource: &str, counter: Counter) -> f64 {
-        (self.get(resource, counter) / self.get(resource, Counter::Watches).max(1.0)).min(1.0)
-    }
-
-    pub(super) fn resources(&self) -> impl Iterator<Item = &str> {
-        self.0.keys().map(String::as_str)
-    }
-
-    /// The growth of every sum.
-    pub(super) fn since(&self, before: &Self) -> Self {
-        let mut growth = self.clone();
-        for (resource, sums) in &mut growth.0 {
-            for (counter, sum) in sums {
-                *sum = (*sum - before.get(resource, *counter)).max(0.0);
-            }
-        }
-        growth
-    }
-
-    fn add(&mut self, counter: Counter, sample: &Sample<'_>) {
-        *self.0.entry(resource_of(sample)).or_default().entry(counter).or_default() += sample.value;
-    }
-}
-
 /// The state of one apiserver process.
 #[derive(Debug, Default)]
 pub(super) struct Scrape {
+    /// The label `instance` of an export, or empty.
+    pub(super) instance: String,
     /// In seconds since 1970. It identifies the process.
     pub(super) started_at: f64,
     pub(super) cpu_seconds: f64,
     /// The seconds since shortly after the start, unless flow control is off.
     pub(super) uptime: Option<f64>,
+    /// The time of the scrape in seconds, if an export or the caller knows it.
+    pub(super) taken_at: Option<f64>,
+    shares_process: bool,
     pub(super) minor_release: Option<u32>,
     pub(super) compresses_streaming_lists: bool,
-    /// The size as the apiserver wrote it: without compression, in UTF-8 and with LF.
+    /// Without that metric, every list may have been consistent.
+    pub(super) counts_consistent_lists: bool,
+    /// The size of the samples: without compression, in UTF-8 and with LF.
     pub(super) bytes: u64,
     pub(super) counts: Counts,
-    /// Only the watches that are open now.
+    /// Only the watches that are open now, and the objects that exist.
     pub(super) open: Counts,
     /// The metrics of `REQUIRED` and `OPTIONAL` that the scrape has, or whose absence means zero.
     found: BTreeSet<&'static str>,
 }
 
 impl Scrape {
-    /// Reads text or gzip, with either kind of line end.
-    pub(super) fn read(input: impl Read) -> Result<Self, ScrapeError> {
-        Self::read_text(unpack(input).map_err(ScrapeError::Read)?, MAX_BYTES)
+    pub(super) fn of_instance(instance: String) -> Self {
+        Self { instance, ..Self::default() }
     }
 
-    pub(super) fn read_text(input: impl Read, max_bytes: u64) -> Result<Self, ScrapeError> {
-        let mut input = BufReader::new(input);
-        let mut scrape = Self::default();
-        let mut has_samples = false;
-        let mut line = Vec::new();
-        while input.by_ref().take(MAX_LINE_BYTES).read_until(b'\n', &mut line).map_err(ScrapeError::Read)? > 0
-        {
-            scrape.bytes += line.len() as u64 - u64::from(line.ends_with(b"\r\n"));
-            if let Some(sample) = str::from_utf8(&line).ok().and_then(Sample::parse) {
-                has_samples = true;
-                scrape.add(&sample);
-            }
-            if scrape.bytes > max_bytes {
-                return Err(ScrapeError::TooLarge);
-            }
-            if scrape.counts.0.len() > MAX_RESOURCES {
-                return Err(ScrapeError::TooManyResources);
-            }
-            line.clear();
-        }
-        match REQUIRED.into_iter().find(|name| !scrape.found.contains(name)) {
-            None => Ok(scrape),
-            Some(name) if has_samples => Err(ScrapeError::MissingMetric(name)),
-            Some(_) => Err(ScrapeError::NoScrape),
-        }
+    /// The first of the required metrics that the scrape lacks.
+    pub(super) fn missing_metric(&self) -> Option<&'static str> {
+        REQUIRED.into_iter().find(|name| !self.found.contains(name))
     }
 
-    /// A sentence for each optional metric that is missing.
+    /// Whether the sample is a second start time, and so of another process.
+    pub(super) fn is_contradicted_by(&self, sample: &Sample<'_>) -> bool {
+        sample.name == START && self.found.contains(START)
+    }
+
+    /// By how many seconds the clock has stepped between two scrapes. `None` if they are of different processes.
+    pub(super) fn clock_step(&self, other: &Self) -> Option<f64> {
+        let is_same_instance =
+            self.instance == other.instance || self.instance.is_empty() || other.instance.is_empty();
+        let moved = (self.started_at - other.started_at).abs();
+        // A start has hundredths of a second, and those stay.
+        let is_whole = (moved - moved.round()).abs() < 0.005;
+        (is_same_instance && is_whole && moved.round() <= MAX_CLOCK_STEP_SECONDS).then_some(moved.round())
+    }
+
+    pub(super) fn resource_count(&self) -> usize {
+        self.counts.resource_count().max(self.open.resource_count())
+    }
+
+    /// A sentence for each optional metric that is missing, and for a process that is more than an apiserver.
     pub(super) fn warnings(&self) -> Vec<String> {
         let missing = OPTIONAL.into_iter().filter(|(name, _)| !self.found.contains(name));
-        missing
+        let mut warnings: Vec<_> = missing
             .map(|(name, consequence)| format!("The metric {name} is missing, so {consequence}."))
-            .collect()
+            .collect();
+        if self.shares_process {
+            warnings.push(
+                "The apiserver shares its process with other components, as in k3s. Their CPU time counts as the \
+                 apiserver's, so the saving and weir's cores are too high."
+                    .to_owned(),
+            );
+        }
+        warnings
     }
 
-    fn add(&mut self, sample: &Sample<'_>) {
+    pub(super) fn add(&mut self, sample: &Sample<'_>) {
         match sample.name {
-            CPU => self.cpu_seconds = sample.value,
+            CPU => {
+                self.cpu_seconds = sample.value;
+                self.taken_at = sample.milliseconds().map(|milliseconds| milliseconds as f64 / 1e3);
+            }
             START => self.started_at = sample.value,
             // The oldest priority level is as old as the process.
             NANOSECONDS => self.uptime = Some(self.uptime.unwrap_or_default().max(sample.value / 1e9)),
             "kubernetes_build_info" => {
                 self.minor_release = sample.label("minor").trim_end_matches('+').parse().ok();
+                self.shares_process |= sample.label("git_version").contains("k3s");
             }
+            "kubelet_running_pods" | "scheduler_pending_pods" => self.shares_process = true,
             "kubernetes_feature_enabled" if sample.label("name") == "WatchListCompression" => {
                 self.compresses_streaming_lists = sample.value > 0.0;
             }
@@ -201,6 +128,17 @@ impl Scrape {
                 }
             }
             OPEN_REQUESTS => {}
+            "apiserver_watch_cache_consistent_read_total" => {
+                self.counts_consistent_lists = true;
+                self.counts.add(Counter::ConsistentLists, sample);
+            }
+            "apiserver_storage_list_total" if sample.label("storage") == "watchcache" => {
+                self.counts.add(Counter::StorageListsFromCache, sample);
+            }
+            // Some releases have both.
+            "apiserver_storage_objects" | "apiserver_resource_objects" => {
+                self.open.raise(Counter::Objects, sample);
+            }
             name => {
                 let Some(counter) = plain_counter(name) else { return };
                 self.counts.add(counter, sample);
@@ -218,8 +156,11 @@ fn plain_counter(metric: &str) -> Option<Counter> {
         INITIAL_EVENTS => Some(Counter::InitialEvents),
         CHANGES => Some(Counter::Changes),
         "apiserver_watch_list_duration_seconds_count" => Some(Counter::StreamingLists),
+        "apiserver_cache_list_total" => Some(Counter::CacheLists),
         "apiserver_cache_list_returned_objects_total" => Some(Counter::ListedFromCache),
         "apiserver_storage_list_returned_objects_total" => Some(Counter::ListedFromStorage),
+        "apiserver_storage_list_fetched_objects_total" => Some(Counter::Scanned),
+        "apiserver_storage_events_received_total" => Some(Counter::Decoded),
         _ => None,
     }
 }
@@ -232,36 +173,12 @@ fn request_counter(sample: &Sample<'_>) -> Counter {
     }
     match sample.label("verb") {
         "WATCH" => Counter::Watches,
-        "LIST" if sample.label("scope") == "cluster" => Counter::ClusterLists,
-        "LIST" => Counter::OtherLists,
+        "LIST" => Counter::Lists,
         "POST" if sample.label("subresource") == "token" => Counter::Tokens,
-        "POST" if sample.label("resource").ends_with("reviews") => Counter::Reviews,
+        "POST" if matches!(sample.label("group"), "authentication.k8s.io" | "authorization.k8s.io") => {
+            Counter::Reviews
+        }
         "POST" | "PUT" | "PATCH" | "APPLY" | "DELETE" | "DELETECOLLECTION" => Counter::Writes,
         _ => Counter::Gets,
-    }
-}
-
-/// The plural in a sample's labels, without characters that could control a terminal. Older releases name a
-/// resource by its kind, by its prefix in etcd, or with its group.
-fn resource_of(sample: &Sample<'_>) -> String {
-    let plural = match (sample.label("resource"), sample.label("kind")) {
-        ("", "") => match sample.label("resource_prefix").rsplit('/').next().unwrap_or_default() {
-            "minions" => "nodes".to_owned(),
-            "specs" => "services".to_owned(),
-            plural => plural.to_owned(),
-        },
-        ("", kind) => plural_of(&kind.to_ascii_lowercase()),
-        (resource, _) => resource.split('.').next().unwrap_or_default().to_owned(),
-    };
-    plural.chars().filter(char::is_ascii_graphic).take(MAX_NAME_CHARS).collect()
-}
-
-/// Guesses a plural as `meta.UnsafeGuessKindToResource` does.
-fn plural_of(kind: &str) -> String {
-    match kind.strip_suffix('y') {
-        Some(stem) => format!("{stem}ies"),
-        None if kind == "endpoints" => kind.to_owned(),
-        None if kind.ends_with('s') => format!("{kind}es"),
-        None => format!("{kind}s"),
     }
 }

@@ -8,17 +8,21 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde_json::json;
 
+use super::counts::Counter;
+use super::events::EventReads;
+use super::export::{self, ScrapeError};
 use super::forecast::{Forecast, Range, Verdict};
 use super::interval::{Interval, IntervalError};
-use super::scrape::{Counter, Scrape, ScrapeError};
-use super::text;
+use super::lists::{DividedLists, Lists};
+use super::scrape::Scrape;
 use super::weights::Weights;
+use super::{event_costs, text};
 use crate::saved_text::windows_forms;
 
 const MINUTE: Duration = Duration::from_secs(60);
 /// 1,000 changes, each for the control plane and 100 other watchers.
 const SLICES: &str = r#"apiserver_watch_events_total{resource="endpointslices"} 103000
-apiserver_watch_cache_events_dispatched_total{resource="endpointslices"} 1000
+apiserver_watch_cache_events_received_total{resource="endpointslices"} 1000
 apiserver_request_total{resource="endpointslices",verb="PUT"} 1000
 "#;
 
@@ -30,13 +34,13 @@ fn page(started_at: u32, uptime: u32, cpu_seconds: u32, samples: &str) -> String
          apiserver_flowcontrol_priority_level_seat_utilization_count{{priority_level=\"new\"}} 1\n\
          apiserver_request_total 0\napiserver_longrunning_requests 0\napiserver_watch_events_total 0\n\
          apiserver_watch_events_sizes_sum 0\napiserver_init_events_total 0\n\
-         apiserver_watch_cache_events_dispatched_total 0\n{samples}\
+         apiserver_watch_cache_events_received_total 0\n{samples}\
          process_cpu_seconds_total {cpu_seconds}\nprocess_start_time_seconds {started_at}\n"
     )
 }
 
-fn scrape(page: &str) -> Scrape {
-    Scrape::read(page.as_bytes()).unwrap()
+fn scrape(page: &str) -> Vec<Scrape> {
+    export::read(page.as_bytes()).unwrap()
 }
 
 fn without(page: &str, metric: &str) -> String {
@@ -72,7 +76,7 @@ fn share_of(forecast: &Forecast, work: &str) -> f64 {
 }
 
 #[test]
-fn many_deliveries_of_slices_pay_and_point_to_kube_proxy() {
+fn many_deliveries_of_slices_move_the_load_and_point_to_kube_proxy() {
     let forecast = forecast(10, SLICES);
     // Deliveries take 5.15 s, writes 2 s and idling 0.25 s. weir saves 98,000 deliveries, and sends 50
     // requests.
@@ -81,10 +85,10 @@ fn many_deliveries_of_slices_pay_and_point_to_kube_proxy() {
     let expected = Range::around((4.9 - 0.025) / 7.4);
     let json = serde_json::to_value(&forecast).unwrap();
     assert_eq!(json["saving"], json!({"low": expected.low, "high": expected.high}));
-    assert_eq!(json["kubeletsDirect"]["verdict"], "pays");
-    // 102,000 deliveries, 1,000 passed requests and two processes take 2.19 s, on a machine that is 10 / 7.4
-    // as slow.
-    assert_eq!(json["weirCores"], 0.118);
+    // 100,000 deliveries, 2,000 changes, 1,000 passed requests and two processes take 2.25 s, on a machine that
+    // is 10 / 7.4 as slow. The low end of the saving is 0.204 cores, and so lies between the two ends.
+    assert_eq!([&json["weirCores"], &json["weirCoresHigh"]], [0.122, 0.243]);
+    assert_eq!([&json["verdict"], &json["kubeletsDirect"]["verdict"]], ["movesLoad"; 2]);
     assert!(forecast.warnings.is_empty(), "{:?}", forecast.warnings);
     let text = text::render(&forecast);
     assert!(text.contains("deliveries of endpointslices"), "{text}");
@@ -133,6 +137,113 @@ apiserver_watch_list_duration_seconds_count{resource="configmaps"} 1000
     assert_eq!(forecast.kubelets_direct.saving.high, Range::around(0.0).high);
 }
 
+/// Lists of one pod's Events among 10,000, and new Events.
+fn polled_events(lists: u32, writes: u32) -> String {
+    format!(
+        "apiserver_request_total{{resource=\"events\",scope=\"namespace\",verb=\"LIST\"}} {lists}\n\
+         apiserver_storage_list_fetched_objects_total{{resource=\"events\"}} {lists}e4\n\
+         apiserver_request_total{{group=\"events.k8s.io\",resource=\"events\",verb=\"POST\"}} {writes}\n"
+    )
+}
+
+#[test]
+fn polled_events_pay_without_the_kubelets_and_point_to_the_job_runners() {
+    let forecast = forecast(13, &polled_events(100, 125));
+    assert!(share_of(&forecast, "reads of Events from etcd") > 0.9);
+    assert_eq!([forecast.all_moved.verdict, forecast.kubelets_direct.verdict], [Verdict::Pays; 2]);
+    let text = text::render(&forecast);
+    assert!(text.contains("read events; see docs/guides/job-runners.md"), "{text}");
+    assert!(text.contains("who reads Events") && text.contains("AUDIT_LOG"), "{text}");
+}
+
+#[test]
+fn lists_of_events_are_saved_only_if_they_start_a_mirror_and_share_proofs() {
+    let low = |lists, writes| forecast(13, &polled_events(lists, writes)).kubelets_direct.saving.low;
+    assert_eq!(low(9, 125), 0.0, "too few for a mirror");
+    assert_eq!(low(20, 0), 0.0, "each list needs a comparison of its own");
+    assert!(0.0 < low(150, 0) && low(150, 0) < low(150, 125));
+}
+
+#[test]
+fn watches_of_events_cost_their_start_and_each_new_event() {
+    let watches = r#"apiserver_longrunning_requests{resource="events",verb="WATCH"} 200
+apiserver_resource_objects{resource="events"} 2000
+apiserver_storage_objects{resource="events"} 2000
+apiserver_storage_objects{resource="namespaces"} 4
+"#;
+    let written = r#"apiserver_request_total{resource="events",verb="POST"} 400
+apiserver_storage_events_received_total{resource="events"} 80000
+"#;
+    let time = |samples: &str| {
+        let before = scrape(&page(1_000, 100, 10, ""));
+        let after = scrape(&page(1_000, 125, 20, samples));
+        EventReads::new(&Interval::between(&before, &after, MINUTE).unwrap()).time()
+    };
+    assert_eq!(time(watches), 200.0 * 500.0 * event_costs::SCANNED_BY_WATCH);
+    assert_eq!(time(written), 80_000.0 * event_costs::DECODED_BY_WATCH);
+    let forecast = forecast(16, &format!("{watches}{written}"));
+    assert_eq!(forecast.kubelets_direct.verdict, Verdict::Pays);
+    assert_eq!(forecast.next_step.guide, "docs/guides/job-runners.md");
+}
+
+/// Lists of pods that the watch cache has served, and the number of all pods.
+fn listed_pods(lists: u32, consistent: u32, objects: u32, pods: u32) -> String {
+    format!(
+        "apiserver_request_total{{resource=\"pods\",scope=\"namespace\",verb=\"LIST\"}} {lists}\n\
+         apiserver_storage_list_total{{resource=\"pods\",storage=\"watchcache\"}} {lists}\n\
+         apiserver_watch_cache_consistent_read_total{{resource=\"pods\"}} {consistent}\n\
+         apiserver_storage_list_returned_objects_total{{resource=\"pods\"}} {objects}\n\
+         apiserver_resource_objects{{resource=\"pods\"}} {pods}\n"
+    )
+}
+
+#[test]
+fn only_the_lists_count_as_served_that_cannot_be_small_and_consistent() {
+    let served = |samples: String| {
+        let interval =
+            Interval::between(&scrape(&page(1, 1, 1, "")), &scrape(&page(1, 2, 2, &samples)), MINUTE);
+        let Lists { requests, objects } = DividedLists::new("pods", &interval.unwrap()).served;
+        [requests, objects]
+    };
+    assert_eq!(served(listed_pods(100, 100, 15_000, 150)), [0.0, 0.0]);
+    assert_eq!(served(listed_pods(100, 0, 15_000, 150)), [100.0, 15_000.0], "resourceVersion=0");
+    assert_eq!(served(listed_pods(100, 100, 30_000, 300)), [100.0, 30_000.0]);
+    assert_eq!(served(listed_pods(100, 100, 30_000, 0)), [100.0, 30_000.0], "an outdated number of pods");
+    assert_eq!(served(listed_pods(100, 100, 30_000, 5_200)), [2.0, 10_400.0], "98 may have 200 pods");
+    assert_eq!(
+        served(listed_pods(1_100, 100, 16_000, 150)),
+        [1_000.0, 1_000.0],
+        "the others may have one pod"
+    );
+    assert_eq!(served(listed_pods(1, 0, 5_000, 5_000)), [0.0, 0.0], "a lone list");
+    assert_eq!(served(without(&listed_pods(100, 0, 15_000, 150), "apiserver_watch_cache")), [0.0, 0.0]);
+}
+
+#[test]
+fn polled_small_lists_get_no_verdict_but_a_pointer_to_the_audit_log() {
+    let small = forecast(2, &listed_pods(500, 500, 75_000, 150));
+    assert_eq!([small.all_moved.verdict, small.kubelets_direct.verdict], [Verdict::CannotTell; 2]);
+    assert_eq!((small.all_moved.saving.low, small.all_moved.saving.high), (0.0, 0.95));
+    let text = text::render(&small);
+    assert!(
+        text.contains("metrics cannot tell") && text.contains("Next step: run weir advise on an audit log"),
+        "{text}"
+    );
+
+    let large = forecast(2, &listed_pods(500, 500, 500_000, 1_000));
+    assert_eq!(large.kubelets_direct.verdict, Verdict::Pays);
+    assert_eq!(large.next_step.action, "route the workloads that read pods");
+}
+
+#[test]
+fn the_watches_of_kubelets_make_no_list_theirs() {
+    let renewals = r#"apiserver_request_total{resource="runtimeclasses",verb="WATCH"} 5
+apiserver_request_total{resource="pods",verb="WATCH"} 5
+"#;
+    let samples = listed_pods(500, 0, 500_000, 1_000) + renewals;
+    assert_eq!(forecast(6, &samples).kubelets_direct.verdict, Verdict::Pays);
+}
+
 #[test]
 fn heartbeats_do_not_pay() {
     let samples = r#"apiserver_request_total{resource="leases",verb="PUT"} 250
@@ -147,7 +258,7 @@ apiserver_watch_events_total{resource="leases"} 5000
 #[test]
 fn deliveries_to_the_control_plane_are_not_saved() {
     let samples = r#"apiserver_watch_events_total{resource="pods"} 300000
-apiserver_watch_cache_events_dispatched_total{resource="pods"} 100000
+apiserver_watch_cache_events_received_total{resource="pods"} 100000
 "#;
     assert_eq!(forecast(20, samples).all_moved.saving.low, 0.0);
 }
@@ -207,11 +318,52 @@ fn the_labels_of_older_releases_name_the_same_resources() {
     let samples = r#"apiserver_watch_events_total{group="discovery.k8s.io",kind="EndpointSlice",version="v1"} 1
 apiserver_init_events_total{resource="endpointslices.discovery.k8s.io"} 2
 apiserver_cache_list_returned_objects_total{resource_prefix="/services/specs"} 3
+apiserver_cache_list_returned_objects_total{resource_prefix="/a.test/services"} 4
+apiserver_cache_list_returned_objects_total{resource_prefix="/deployments"} 5
+apiserver_watch_events_total{group="events.k8s.io",kind="Event"} 6
+apiserver_request_total{group="events.k8s.io",resource="events",verb="WATCH"} 1
 "#;
-    let counts = scrape(&page(1, 1, 1, samples)).counts;
-    assert_eq!(counts.get("endpointslices", Counter::Events), 1.0);
-    assert_eq!(counts.get("endpointslices", Counter::InitialEvents), 2.0);
+    let after = scrape(&page(1, 2, 2, samples));
+    let counts = Interval::between(&scrape(&page(1, 1, 1, "")), &after, MINUTE).unwrap().counts;
+    assert_eq!(counts.get("services.a.test", Counter::ListedFromCache), 4.0);
+    assert_eq!(counts.get("deployments.apps", Counter::ListedFromCache), 5.0);
+    assert_eq!(counts.get("events", Counter::Events), 6.0);
+    assert_eq!(counts.get("endpointslices.discovery.k8s.io", Counter::Events), 1.0);
+    assert_eq!(counts.get("endpointslices.discovery.k8s.io", Counter::InitialEvents), 2.0);
     assert_eq!(counts.get("services", Counter::ListedFromCache), 3.0);
+}
+
+#[test]
+fn a_custom_resource_keeps_its_name_and_group() {
+    for (label, plural, expected) in [
+        ("kind=\"Gateway\"", "gateways", "gateways"),
+        ("kind=\"Policy\"", "policies", "policies"),
+        ("kind=\"Index\"", "indices", "indices"),
+        ("kind=\"Person\"", "people", "Person"),
+        ("kind=\"Service\"", "services", "services"),
+        ("resource=\"services\"", "services", "services"),
+        ("resource=\"events\"", "events", "events"),
+        ("resource=\"secrets\"", "secrets", "secrets"),
+    ] {
+        let samples = format!(
+            "apiserver_watch_events_total{{group=\"a.test\",{label}}} 100000\n\
+             apiserver_longrunning_requests{{group=\"a.test\",resource=\"{plural}\",verb=\"WATCH\"}} 1\n\
+             apiserver_request_total{{group=\"a.test\",resource=\"gatewayclasses\",verb=\"GET\"}} 1\n\
+             apiserver_request_total{{group=\"b.test\",resource=\"persons\",verb=\"GET\"}} 1\n"
+        );
+        let forecast = forecast(10, &samples);
+        assert_eq!(forecast.next_step.action, format!("route the workloads that read {expected}.a.test"));
+        let row = &serde_json::to_value(&forecast).unwrap()["cpu"][0];
+        assert_eq!([&row["resource"], &row["group"]], [expected, "a.test"]);
+    }
+}
+
+#[test]
+fn a_change_counts_once_although_the_cache_dispatches_a_notification_too() {
+    let dispatched = "apiserver_watch_cache_events_dispatched_total{resource=\"endpointslices\"} 2000\n";
+    let after = scrape(&page(1, 2, 2, &format!("{SLICES}{dispatched}")));
+    let counts = Interval::between(&scrape(&page(1, 1, 1, "")), &after, MINUTE).unwrap().counts;
+    assert_eq!(counts.get("endpointslices.discovery.k8s.io", Counter::Changes), 1_000.0);
 }
 
 #[test]
@@ -229,6 +381,124 @@ fn scrapes_must_be_of_one_process_and_in_order() {
 }
 
 #[test]
+fn a_step_of_the_clock_makes_no_other_process() {
+    let started = |at: &str, uptime| scrape(&page(7_777, uptime, uptime, "").replace("7777", at));
+    let before = started("1700000000.37", 100);
+    for (at, is_same) in
+        [("1700000001.37", true), ("1699999999.37", true), ("1700000001.38", false), ("1700000009.37", false)]
+    {
+        assert_eq!(Interval::between(&before, &started(at, 160), MINUTE).is_ok(), is_same, "{at}");
+    }
+}
+
+#[test]
+fn apiservers_that_started_a_second_apart_are_not_mixed_up() {
+    let both = |pages: [String; 2]| pages.iter().flat_map(|page| scrape(page)).collect::<Vec<_>>();
+    let before = both([page(1_000, 100, 10, ""), page(1_001, 99, 500, "")]);
+    let after = both([page(1_001, 159, 503, ""), page(1_000, 160, 14, "")]);
+    let interval = Interval::between(&before, &after, MINUTE).unwrap();
+    assert_eq!((interval.apiservers, interval.cpu_seconds), (2, 7.0));
+}
+
+/// A page as Prometheus' `/federate` has it.
+fn exported(instance: &str, job: &str, milliseconds: u64, page: &str) -> String {
+    let target = format!("instance=\"{instance}\",job=\"{job}\"");
+    let samples = page.lines().filter(|line| !line.starts_with('#'));
+    let labelled = |line: &str| match line.split_once('{') {
+        Some((name, rest)) => format!("{name}{{{target},{rest} {milliseconds}\n"),
+        None => format!("{} {milliseconds}\n", line.replacen(' ', &format!("{{{target}}} "), 1)),
+    };
+    samples.map(labelled).collect()
+}
+
+#[test]
+fn an_export_is_added_up_by_instance() {
+    let export = |first: String, second: String| {
+        let kubelet = "process_cpu_seconds_total 9\nprocess_start_time_seconds 5\nkubelet_running_pods 1\n";
+        let targets = [
+            ("a", "api", &*first),
+            ("a", "copy", &*first),
+            ("a", "kubelet", kubelet),
+            ("b", "api", &*second),
+        ];
+        scrape(&targets.map(|(instance, job, page)| exported(instance, job, 0, page)).concat())
+    };
+    // Both have the same start. One has 40 s between its scrapes, and the other 80 s.
+    let before = export(page(1_000, 100, 10, ""), page(1_000, 100, 900, ""));
+    let twice = SLICES.replace("103000", "206000").replace(" 1000", " 2000");
+    let after = export(page(1_000, 140, 30, SLICES), page(1_000, 180, 908, &twice));
+    let interval = Interval::between(&before, &after, MINUTE).unwrap();
+    assert_eq!((interval.apiservers, interval.seconds, interval.cpu_seconds), (2, 60.0, 30.0 + 6.0));
+    let count = |counter| interval.counts.get("endpointslices.discovery.k8s.io", counter);
+    assert_eq!([count(Counter::Events), count(Counter::Changes)], [309_000.0, 1_500.0]);
+    assert!(interval.warnings.is_empty(), "{:?}", interval.warnings);
+    let text = text::render(&Forecast::new(&interval, &round_weights()));
+    assert!(
+        text.starts_with("2 apiservers were measured. Together they used 0.60 cores over 60 s."),
+        "{text}"
+    );
+}
+
+#[test]
+fn an_export_without_the_clock_of_flow_control_has_its_timestamps() {
+    let export = |milliseconds, cpu_seconds| {
+        let page = without(&page(1, 1, cpu_seconds, ""), "apiserver_flowcontrol");
+        scrape(&exported("a", "api", milliseconds, &page))
+    };
+    let interval = Interval::between(&export(5_000, 1), &export(35_000, 2), MINUTE).unwrap();
+    assert_eq!((interval.seconds, interval.has_own_clock), (30.0, true));
+}
+
+#[test]
+fn apiservers_that_no_label_tells_apart_are_refused() {
+    let joined = page(1_000, 100, 10, "") + &page(2_000, 100, 10, "");
+    assert!(matches!(export::read(joined.as_bytes()), Err(ScrapeError::SeveralProcesses)));
+}
+
+#[test]
+fn the_other_apiservers_give_an_answer_if_one_is_not_seen_twice() {
+    let all = |pages: &[String]| pages.iter().flat_map(|page| scrape(page)).collect::<Vec<_>>();
+    let before = all(&[page(1_000, 100, 10, ""), page(900, 200, 10, "")]);
+    let first = page(1_000, 160, 16, "");
+    for (after, warning) in [
+        (vec![first.clone(), page(1_130, 30, 5, "")], "restarted in the interval, and are left out: 1."),
+        (vec![first.clone()], "only once, and are left out: 1."),
+        (vec![first.clone(), page(900, 200, 10, "")], "only once, and are left out: 1."),
+        (vec![first.clone(), page(800, 360, 50, "")], "only once, and are left out: 2."),
+    ] {
+        let interval = Interval::between(&before, &all(&after), MINUTE).unwrap();
+        assert_eq!((interval.apiservers, interval.cpu_seconds), (1, 6.0));
+        assert!(
+            matches!(&interval.warnings[..], [only] if only.contains(warning)),
+            "{:?}",
+            interval.warnings
+        );
+    }
+}
+
+#[test]
+fn apiservers_with_few_of_the_kubelets_cause_a_warning() {
+    let warnings = |watches: u32| {
+        let samples = format!(
+            "apiserver_storage_objects{{resource=\"nodes\"}} 300\n\
+             apiserver_longrunning_requests{{resource=\"runtimeclasses\",verb=\"WATCH\"}} {watches}\n"
+        );
+        forecast(1, &samples).warnings.concat()
+    };
+    assert!(warnings(101).contains("only 100 of 300 nodes"), "{}", warnings(101));
+    assert!(!warnings(290).contains("nodes"), "{}", warnings(290));
+}
+
+#[test]
+fn a_process_with_further_components_causes_a_warning() {
+    for sample in
+        ["kubernetes_build_info{git_version=\"v1.37.1+k3s1\",minor=\"37\"} 1\n", "kubelet_running_pods 9\n"]
+    {
+        assert!(forecast(1, sample).warnings[0].contains("as in k3s"), "{sample}");
+    }
+}
+
+#[test]
 fn optional_metrics_may_be_missing() {
     let reduced = |page: &str| scrape(&without(&without(page, "apiserver_flowcontrol"), "apiserver_init"));
     let interval =
@@ -241,7 +511,7 @@ fn optional_metrics_may_be_missing() {
 fn an_apiserver_that_has_sent_no_initial_event_causes_no_warning() {
     let warnings = |disabled: u32| {
         let page = page(1, 1, 1, &format!("disabled_metrics_total {disabled}\n"));
-        scrape(&without(&page, "apiserver_init")).warnings().len()
+        scrape(&without(&page, "apiserver_init"))[0].warnings().len()
     };
     assert_eq!((warnings(0), warnings(1)), (0, 1));
 }
@@ -250,22 +520,22 @@ fn an_apiserver_that_has_sent_no_initial_event_causes_no_warning() {
 fn a_scrape_may_be_compressed_and_come_from_windows() {
     let page = page(1_000, 100, 10, SLICES);
     let expected = scrape(&page);
-    assert_eq!((expected.cpu_seconds, expected.minor_release), (10.0, Some(37)));
-    assert_eq!(expected.counts.get("endpointslices", Counter::Writes), 1_000.0);
+    assert_eq!((expected[0].cpu_seconds, expected[0].minor_release), (10.0, Some(37)));
+    assert_eq!(expected[0].counts.get("endpointslices.discovery.k8s.io", Counter::Writes), 1_000.0);
     for form in windows_forms(&page) {
         let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
         encoder.write_all(&form).unwrap();
         let compressed = encoder.finish().unwrap();
         for saved in [&form, &compressed] {
-            assert_eq!(format!("{:?}", Scrape::read(&saved[..]).unwrap()), format!("{expected:?}"));
+            assert_eq!(format!("{:?}", export::read(&saved[..]).unwrap()), format!("{expected:?}"));
         }
-        assert!(matches!(Scrape::read(&compressed[..compressed.len() / 2]), Err(ScrapeError::Read(_))));
+        assert!(matches!(export::read(&compressed[..compressed.len() / 2]), Err(ScrapeError::Read(_))));
     }
 }
 
 #[test]
 fn an_endless_input_ends_at_the_limit() {
-    assert!(matches!(Scrape::read_text(std::io::repeat(b'a'), 3 << 20), Err(ScrapeError::TooLarge)));
+    assert!(matches!(export::read_text(std::io::repeat(b'a'), 3 << 20), Err(ScrapeError::TooLarge)));
 }
 
 #[test]
