@@ -8,6 +8,7 @@ mod clients;
 mod history;
 mod mirrors;
 mod node_agents;
+mod remedies;
 mod requests;
 mod sketch;
 
@@ -45,11 +46,12 @@ use crate::report::top::TopReport;
 const FLUSH_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The path, content type and text of the page's files.
-const FILES: [(&str, &str, &str); 5] = [
+const FILES: [(&str, &str, &str); 6] = [
     ("/", "text/html; charset=utf-8", include_str!("monitor/page/index.html")),
     ("/page.css", "text/css; charset=utf-8", include_str!("monitor/page/page.css")),
     ("/page.js", "text/javascript; charset=utf-8", include_str!("monitor/page/page.js")),
     ("/chart.js", "text/javascript; charset=utf-8", include_str!("monitor/page/chart.js")),
+    ("/health.js", "text/javascript; charset=utf-8", include_str!("monitor/page/health.js")),
     ("/icon.svg", "image/svg+xml", include_str!("monitor/page/icon.svg")),
 ];
 
@@ -211,7 +213,7 @@ impl Monitor {
             let failed = observer.failed().into_iter();
             report.failed_requests = Some(failed.map(|(code, requests)| (code.into(), requests)).collect());
             report.resources = requests::by_resource(&counters);
-            report.passed = requests::by_reason(&observer.passed_totals());
+            report.passed = requests::by_reason(&observer.passed_totals(), &self.mirror_flag);
             let local = authorizer.local_verdict();
             report.local_authorization = Some(LocalAuthorization {
                 enabled: local.is_on(),

@@ -98,7 +98,7 @@ pub(crate) struct PeerArguments {
 pub(crate) struct CommonArguments {
     /// Mirror only these resources, named as for kubectl, and load them before reporting ready: pods,deploy.
     /// By default all resources but events, leases and secrets are mirrored on demand.
-    #[arg(long, value_name = "RESOURCE,…", value_delimiter = ',')]
+    #[arg(long, value_name = "RESOURCE,…", value_delimiter = ',', value_parser = parse::mirror_name)]
     pub(crate) mirror: Vec<String>,
     /// Also mirror these resources, and load them before reporting ready: pods,secrets:protobuf. The encoding is
     /// json, which is the default, or protobuf. It excludes no other resource. Shard nodes need it too.
@@ -108,7 +108,7 @@ pub(crate) struct CommonArguments {
     #[arg(long, value_name = "DURATION", default_value = "15m", value_parser = parse::duration)]
     #[arg(help_heading = heading::MIRRORS)]
     pub(crate) idle: Duration,
-    /// Memory limit for mirrors, such as 2Gi. Above it weir trims history and stops unused mirrors. A
+    /// Memory limit for mirrors, such as 2Gi; at least 1Mi. Above it weir trims history and stops unused mirrors. A
     /// mirror that still does not fit is abandoned, and its reads pass through. Defaults to 80 % of the cgroup limit, if there is one.
     #[arg(long, value_name = "BYTES", value_parser = parse::memory_limit)]
     #[arg(help_heading = heading::MIRRORS)]

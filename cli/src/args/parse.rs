@@ -35,12 +35,26 @@ pub(crate) fn recheck_interval(text: &str) -> Result<Duration, String> {
     if allowed.contains(&interval) { Ok(interval) } else { Err("must be from 1s to 5m".to_owned()) }
 }
 
-/// Parses `--memory-limit`.
+/// Parses `--memory-limit`. No mirror fits in less than 1 MiB, so such a limit lacks its unit.
 pub(crate) fn memory_limit(text: &str) -> Result<u64, String> {
     match bytes(text)? {
-        0 => Err("must be more than 0; omit the flag for the default".to_owned()),
-        bytes => Ok(bytes),
+        0 => Err("must be at least 1Mi; omit the flag for the default".to_owned()),
+        bytes if bytes >= 1 << 20 => Ok(bytes),
+        _ if text.parse::<f64>().is_ok_and(|number| (1.0..65_536.0).contains(&number))
+            && !text.contains(['e', 'E']) =>
+        {
+            Err(format!("must be at least 1Mi, and a plain number is bytes; try {text}Mi or {text}Gi"))
+        }
+        _ => Err("must be at least 1Mi; try a quantity such as 512Mi or 4Gi".to_owned()),
     }
+}
+
+/// Parses one name in `--mirror`.
+pub(crate) fn mirror_name(text: &str) -> Result<String, String> {
+    if text.contains(':') {
+        return Err(format!("only --preload takes an encoding; use --preload {}", text.trim()));
+    }
+    Ok(text.to_owned())
 }
 
 /// Parses an address to listen on as Go does. `:PORT` means all addresses, and a name its first IPv4 address if it has
@@ -125,8 +139,13 @@ mod tests {
     }
 
     #[test]
-    fn a_memory_limit_is_not_zero() {
-        assert_eq!(memory_limit("1"), Ok(1));
+    fn a_memory_limit_is_at_least_one_mebibyte() {
+        assert_eq!([memory_limit("1Mi"), memory_limit("1048576")], [Ok(1 << 20), Ok(1 << 20)]);
+        for (text, remedy) in
+            [("4", "4Mi or 4Gi"), ("1.5", "1.5Mi or 1.5Gi"), ("1048575", "4Gi"), ("64Ki", "512Mi or 4Gi")]
+        {
+            assert!(memory_limit(text).unwrap_err().ends_with(remedy), "{text}");
+        }
         assert!(memory_limit("0Gi").unwrap_err().contains("omit the flag"));
     }
 

@@ -49,7 +49,7 @@ Examples:
 
 /// Arguments of `weir dev`.
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
+#[command(after_help = EXAMPLES, mut_arg("mirror", |flag| flag.help(mirror_help())))]
 pub(crate) struct DevArguments {
     /// Random seed of the simulated cluster's contents and changes.
     #[arg(long, value_name = "N", default_value_t = 1)]
@@ -105,6 +105,15 @@ enum Backend {
     Simulated(SimulatedCluster, ChurnHandle),
     /// A real cluster.
     Real,
+}
+
+/// The help of `--mirror`, whose default differs from that of the other commands.
+fn mirror_help() -> String {
+    format!(
+        "Mirror only these resources, named as for kubectl, and load them before reporting ready. A value replaces the \
+         default, which is {}. With --kubeconfig, the default is that of weir serve",
+        SIMULATED_RESOURCES.join(",")
+    )
 }
 
 /// Creates the directory for the run's kubeconfigs and certificates. Only its owner can enter it, so that nobody else

@@ -81,11 +81,9 @@ fn requests(report: &StatusReport) -> Vec<String> {
     if listed > 0 {
         rows.push(format!("listed upstream\t{listed}\twatches whose initial events came from the apiserver"));
     }
-    // The list for such a watch is among weir's own requests.
-    let hits = if listed > 0 { "served by mirrors or listed upstream" } else { "served by mirrors" };
     rows.push(format!("passed through\t{}\tto the apiserver, writes included", requests.passed));
     rows.extend(report.failed_requests.as_ref().map(failed));
-    rows.extend([own, format!("saved\t{}\t{hits}, less weir's own", requests.saved)]);
+    rows.extend([own, format!("saved\t{}\tserved by mirrors, less weir's own", requests.saved)]);
     rows
 }
 

@@ -2,8 +2,7 @@
 
 use weir_proxy::{Pass, Refusal};
 
-/// The most resources in a remedy: those that `weir status` names beside it.
-const MAX_PRELOADS: usize = 5;
+use super::remedies::Remedies;
 
 const MORE_MEMORY: &str = "`weir doctor` prints the memory or the number of shards that would fit.";
 
@@ -22,39 +21,28 @@ fn avoidable(cause: &'static str, remedy: &str) -> Explanation {
     Explanation { cause, remedy: Some(remedy.to_owned()) }
 }
 
-/// The remedy that loads the mirrors of `resources` in `encoding`.
-fn preload(resources: &[&str], encoding: &str) -> String {
-    // The label `other` stands for resources whose names were not kept.
-    let named = resources.iter().filter(|resource| **resource != "other").take(MAX_PRELOADS);
-    let values: Vec<_> = named.map(|resource| format!("{resource}:{encoding}")).collect();
-    if values.is_empty() {
-        return format!("Add --preload RESOURCE:{encoding}, for the resource in the access log's path.");
-    }
-    format!("Add --preload {}.", values.join(","))
-}
-
-/// `resources` are the labels of the passed reads, most frequent first.
 #[expect(clippy::too_many_lines, reason = "a table with one entry for each cause")]
-pub(super) fn explain(pass: Pass, resources: &[&str]) -> Explanation {
+pub(super) fn explain(pass: Pass, remedies: &Remedies<'_>) -> Explanation {
     match pass {
         Pass::NotARead => normal("Writes, subresources and discovery always go to the apiserver."),
         Pass::Upgrade => normal("Upgrades, such as exec and port-forward, are tunneled to the apiserver."),
         Pass::NotMirrored => avoidable("The resource had no mirror.", "Look for `not mirrored` in the log."),
         Pass::NeverMirrored => normal("Events are never mirrored, since no mirror can serve them exactly."),
-        Pass::ExcludedByDefault => avoidable(
-            "Secrets and leases are not mirrored by default.",
-            "Name the resource in --preload, if weir may hold all of its objects.",
-        ),
-        Pass::NotNamed => avoidable("The resource is not in --mirror.", "Add it to --mirror."),
+        Pass::ExcludedByDefault => Explanation {
+            cause: "Secrets and leases are not mirrored by default.",
+            remedy: remedies
+                .if_repeated("Name the resource in --preload, if weir may hold all of its objects."),
+        },
+        Pass::NotNamed => avoidable("The resource is not in --mirror.", &remedies.mirror()),
         Pass::MemoryPressure => avoidable("weir was at its memory limit.", MORE_MEMORY),
-        Pass::NoJsonMirror => avoidable(
-            "The resource had no mirror in JSON, and a get or a single list starts none.",
-            &preload(resources, "json"),
-        ),
-        Pass::NoProtobufMirror => avoidable(
-            "The resource had no mirror in protobuf, and a get or a single list starts none.",
-            &preload(resources, "protobuf"),
-        ),
+        Pass::NoJsonMirror => Explanation {
+            cause: "The resource had no mirror in JSON, and a get or a single list starts none.",
+            remedy: remedies.preload("json"),
+        },
+        Pass::NoProtobufMirror => Explanation {
+            cause: "The resource had no mirror in protobuf, and a get or a single list starts none.",
+            remedy: remedies.preload("protobuf"),
+        },
         Pass::NoMetadataMirror => normal(
             "The resource had no mirror of metadata, and a get or a single list starts none. Nothing can be \
              done, since no flag loads metadata.",

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use weir_proxy::{Observer, PassReason, PassedTotal, RequestTotal, Source};
 
 use super::causes::{Explanation, explain};
+use super::remedies::Remedies;
 use crate::report::status::{Cause, Passed, ReasonCount, Requests, Resource};
+use crate::report::text::Text;
 
 /// The counters of a process's requests.
 #[derive(Default)]
@@ -29,7 +31,8 @@ impl Counters {
 pub(super) fn sum(counters: &Counters, own: u64) -> Requests {
     let sum = add_up(&counters.totals);
     let listed_upstream = counters.listed_upstream.values().sum();
-    Requests { listed_upstream, saved: sum.hits.cast_signed() - own.cast_signed(), ..sum }
+    let served = sum.hits.saturating_sub(listed_upstream);
+    Requests { listed_upstream, saved: served.cast_signed() - own.cast_signed(), ..sum }
 }
 
 fn add_up<'a>(totals: impl IntoIterator<Item = &'a RequestTotal>) -> Requests {
@@ -73,10 +76,10 @@ pub(super) fn by_resource(counters: &Counters) -> Vec<Resource> {
 }
 
 /// The passed requests by reason, most frequent first.
-pub(super) fn by_reason(totals: &[PassedTotal]) -> Vec<Passed> {
+pub(super) fn by_reason(totals: &[PassedTotal], mirror_flag: &[Text]) -> Vec<Passed> {
     let reasons = rank(totals, |total| total.pass.reason().label()).into_iter().map(|(reason, totals)| {
         let causes = rank(totals.iter().copied(), |total| total.pass);
-        let causes: Vec<_> = causes.iter().map(|(_, totals)| describe_cause(totals)).collect();
+        let causes: Vec<_> = causes.iter().map(|(_, totals)| describe_cause(totals, mirror_flag)).collect();
         let explanations: Vec<_> = causes.iter().map(|cause| cause.explanation.as_str()).collect();
         let explanation = explanations.join(" ").into();
         Passed { reason: reason.into(), requests: count(&totals), explanation, causes }
@@ -85,16 +88,16 @@ pub(super) fn by_reason(totals: &[PassedTotal]) -> Vec<Passed> {
 }
 
 /// `totals` have one cause, and are not empty.
-fn describe_cause(totals: &[&PassedTotal]) -> Cause {
+fn describe_cause(totals: &[&PassedTotal], mirror_flag: &[Text]) -> Cause {
     let reads = totals.iter().copied().filter(|total| Source::Passed(total.pass.reason()).is_read());
     let resources = rank(reads, |total| total.resource.clone());
-    let resources: Vec<&str> = resources.iter().map(|(resource, _)| &**resource).collect();
-    let Explanation { cause, remedy } = explain(totals[0].pass, &resources);
+    let counts = resources.iter().map(|(resource, totals)| (&**resource, count(totals)));
+    let Explanation { cause, remedy } = explain(totals[0].pass, &Remedies::new(counts, mirror_flag));
     Cause {
         requests: count(totals),
         explanation: cause.into(),
         remedy: remedy.map(Into::into),
-        resources: resources.into_iter().map(Into::into).collect(),
+        resources: resources.iter().map(|(resource, _)| Text::from(&**resource)).collect(),
     }
 }
 
@@ -160,9 +163,9 @@ mod tests {
     fn writes_are_not_reads_and_errors_are_not_hits() {
         assert_eq!(
             sum(&counters(), 8),
-            Requests { total: 101, reads: 71, hits: 58, listed_upstream: 9, passed: 37, saved: 50 }
+            Requests { total: 101, reads: 71, hits: 58, listed_upstream: 9, passed: 37, saved: 41 }
         );
-        assert_eq!(sum(&counters(), 60).saved, -2);
+        assert_eq!(sum(&counters(), 60).saved, -11);
     }
 
     #[test]
@@ -185,11 +188,14 @@ mod tests {
             ("leases", Pass::ExcludedByDefault, 2),
             ("secrets", Pass::ExcludedByDefault, 3),
         ];
-        let passed = by_reason(&totals.map(|(resource, pass, requests)| PassedTotal {
-            resource: resource.into(),
-            pass,
-            requests,
-        }));
+        let passed = by_reason(
+            &totals.map(|(resource, pass, requests)| PassedTotal {
+                resource: resource.into(),
+                pass,
+                requests,
+            }),
+            &[],
+        );
         let rows: Vec<_> = passed.iter().map(|row| (row.reason.as_str(), row.requests)).collect();
         assert_eq!(rows, [("not mirrored", 9), ("not a read of objects", 2)]);
         let [excluded, events] = passed[0].causes.as_slice() else { panic!("{passed:?}") };
@@ -204,16 +210,20 @@ mod tests {
     #[test]
     fn a_lone_request_names_its_form_and_the_flag_that_loads_it() {
         let totals = [
-            ("pods", Pass::NoProtobufMirror, 5),
-            ("other", Pass::NoProtobufMirror, 4),
-            ("deployments.apps", Pass::NoProtobufMirror, 3),
+            ("pods", Pass::NoProtobufMirror, 50),
+            ("other", Pass::NoProtobufMirror, 40),
+            ("deployments.apps", Pass::NoProtobufMirror, 30),
+            ("nodes", Pass::NoProtobufMirror, 2),
             ("pods", Pass::NoTableMirror, 2),
         ];
-        let passed = by_reason(&totals.map(|(resource, pass, requests)| PassedTotal {
-            resource: resource.into(),
-            pass,
-            requests,
-        }));
+        let passed = by_reason(
+            &totals.map(|(resource, pass, requests)| PassedTotal {
+                resource: resource.into(),
+                pass,
+                requests,
+            }),
+            &[],
+        );
         let [protobuf, table] = passed[0].causes.as_slice() else { panic!("{passed:?}") };
         assert_eq!(protobuf.remedy, Some("Add --preload pods:protobuf,deployments.apps:protobuf.".into()));
         let explanation = table.explanation.as_str();

@@ -73,7 +73,7 @@ pub(crate) struct Requests {
     pub(crate) listed_upstream: u64,
     /// Requests of any kind that were passed through.
     pub(crate) passed: u64,
-    /// The hits, less weir's own requests to the apiserver. Negative if weir has added load.
+    /// The hits that were not listed upstream, less weir's own requests to the apiserver. Negative if weir has added load.
     pub(crate) saved: i64,
 }
 

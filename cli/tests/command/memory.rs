@@ -80,7 +80,7 @@ async fn memory_pressure_steps_are_taken_in_order() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_process_becomes_ready_although_a_named_mirror_does_not_fit() {
     let mut running =
-        Running::start("oversized", &["--pods", "1000", "--mirror", "pods", "--memory-limit", "64Ki"]);
+        Running::start("oversized", &["--pods", "2000", "--mirror", "pods", "--memory-limit", "1Mi"]);
     running.ready();
     let connection = Clients::of(&running).await.connect().await.unwrap();
     let deadline = Instant::now() + LIMIT;

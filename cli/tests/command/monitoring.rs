@@ -2,6 +2,7 @@
 //! headless Chromium.
 
 mod browser;
+mod page;
 
 use std::io::{Read, Write};
 use std::net::TcpListener;
@@ -9,7 +10,7 @@ use std::process::Output;
 
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, USER_AGENT};
-use http::{HeaderValue, Request};
+use http::{HeaderValue, Request, Response};
 use http_body_util::{BodyExt, Empty};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
@@ -49,6 +50,15 @@ impl Client {
         Self { weir, lifecycle }
     }
 
+    async fn send(&self, token: &str, agent: &str, path: &str) -> Response<ForwardedBody> {
+        let request = Request::get(path).header(AUTHORIZATION, format!("Bearer {token}"));
+        let request = request.header(USER_AGENT, HeaderValue::from_bytes(agent.as_bytes()).unwrap());
+        let request =
+            request.body(Empty::<Bytes>::new().map_err(|never| match never {}).boxed_unsync()).unwrap();
+        // Without an `Upgrade` header, this sends a plain HTTP/1.1 request with the headers as they are.
+        timeout(LIMIT, self.weir.upgrade(request, Affinity(0))).await.unwrap().unwrap()
+    }
+
     /// Sends a GET, and asserts its status code and `Weir-Answered-By`, such as `200 mirror`.
     async fn open(
         &self,
@@ -57,12 +67,7 @@ impl Client {
         path: &str,
         expected: &str,
     ) -> Result<ForwardedBody, SlowReview> {
-        let request = Request::get(path).header(AUTHORIZATION, format!("Bearer {token}"));
-        let request = request.header(USER_AGENT, HeaderValue::from_bytes(agent.as_bytes()).unwrap());
-        let request =
-            request.body(Empty::<Bytes>::new().map_err(|never| match never {}).boxed_unsync()).unwrap();
-        // Without an `Upgrade` header, this sends a plain HTTP/1.1 request with the headers as they are.
-        let response = timeout(LIMIT, self.weir.upgrade(request, Affinity(0))).await.unwrap().unwrap();
+        let response = self.send(token, agent, path).await;
         let source = response.headers()["weir-answered-by"].to_str().unwrap();
         if source == NO_PERMIT && !expected.ends_with(NO_PERMIT) {
             return Err(SlowReview(path.to_owned()));
@@ -201,7 +206,8 @@ async fn status_shows_what_is_served_and_passed_and_why() {
             "served by mirrors 4 hit ratio 57.1%",
             "failed 1 1 with status 400",
             "configmaps 6 66.6% 0 1 encoding 1 secrets 1 0.0% 0 1 not mirrored 1",
-            "not mirrored 1 The resource is not in --mirror. Resources: secrets Remedy: Add it to --mirror.",
+            "not mirrored 1 The resource is not in --mirror. Resources: secrets Remedy: For a resource that",
+            "is read often, use --mirror configmaps,RESOURCE.",
             "access review: --upstream-authorizers is none",
         ],
     );
@@ -247,7 +253,7 @@ async fn assert_causes() -> Result<(), SlowReview> {
             OPERATOR_TOKEN,
             "pods?resourceVersion=0",
             "200 passed; lone request",
-            "Remedy: Add --preload pods:json.",
+            "a single list starts none. Resources: pods",
         ),
         (
             OPERATOR_TOKEN,
@@ -260,7 +266,36 @@ async fn assert_causes() -> Result<(), SlowReview> {
         client.get(token, "curl/8", &format!("/api/v1/namespaces/default/{path}"), answer).await?;
         assert_has(&stdout(&["status", "--admin", &admin]), &[cause]);
     }
+    let status = report("status", &admin);
+    assert!(!status.to_string().contains("--preload"), "no read was repeated: {status}");
+    let own: i64 =
+        status["ownRequests"].as_array().unwrap().iter().filter_map(|own| own["requests"].as_i64()).sum();
+    assert_eq!(status["requests"]["saved"], -own, "the only hit was listed upstream: {status}");
+    for _ in 0..9 {
+        let path = "/api/v1/namespaces/default/pods/absent?resourceVersion=0";
+        client.get(OPERATOR_TOKEN, "curl/8", path, "404 passed; lone request").await?;
+    }
+    assert_has(&stdout(&["status", "--admin", &admin]), &["Remedy: Add --preload pods:json."]);
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn dev_keeps_its_default_mirrors_in_the_remedy_and_names_them_in_its_help() {
+    const DEFAULT: &str = "pods,nodes,configmaps,gauges.metering.weir.test";
+    let mut running =
+        Running::start("dev-remedy", &["--pods", "10", "--reads", "0", "--admin", "127.0.0.1:0"]);
+    let admin = running.line().strip_prefix("admin: ").unwrap().trim_end().to_owned();
+    running.ready();
+    let client = Client::of(&running).await;
+    for _ in 0..10 {
+        assert!(client.get("admin", "curl/8", "/api/v1/services", "200 passed; not mirrored").await.is_ok());
+    }
+    assert_has(
+        &stdout(&["status", "--admin", &admin]),
+        &[&format!("Remedy: Use --mirror {DEFAULT},services.")],
+    );
+    let help = String::from_utf8(run(&["dev", "--help"]).stdout).unwrap();
+    assert_has(&help, &[&format!("the default, which is {DEFAULT}.")]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -296,7 +331,7 @@ async fn top_ranks_clients_with_their_selectors_and_asks_for_no_name() {
 async fn the_page_shows_the_reports_and_client_text_stays_text() {
     let served = Served::start("page").await;
     let page = browser::render(&served.admin, &served.running.directory);
-    let cause = "not mirrored 1 The resource is not in --mirror. Resources: secrets Remedy: Add it";
+    let cause = "not mirrored 1 The resource is not in --mirror. Resources: secrets Remedy: For a";
     let shown = ["Hit ratio 57.1% of 7 reads", "configmaps v1 json", "0/2 local", cause];
     assert_has(&page.text, &shown);
     assert_has(&page.text, &["% of reads", "requests per second", " ago"]);

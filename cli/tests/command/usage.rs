@@ -314,3 +314,13 @@ fn route_prints_nothing_unless_all_of_its_input_is_valid() {
     let pod = directory.write("pod.yaml", "kind: Pod\n");
     assert_usage_error(&["route", "-f", &valid, "-f", &pod], &["--kubeconfig"]);
 }
+
+#[test]
+fn an_encoding_in_mirror_and_a_memory_limit_without_a_unit_get_their_remedy() {
+    for command in ["serve", "dev", "shard", "proxy"] {
+        let error = usage_error(&[command, "--mirror", "nodes,pods:protobuf"]);
+        assert!(error.contains("use --preload pods:protobuf"), "{error}");
+        let error = usage_error(&[command, "--memory-limit", "4"]);
+        assert!(error.contains("try 4Mi or 4Gi"), "{error}");
+    }
+}

@@ -1,6 +1,7 @@
 // Polls the reports on the admin port and shows them. Their strings enter the document only as text nodes.
 
 import { drawChart } from "./chart.js";
+import { expectedReplicas, findProblems, shardState } from "./health.js";
 
 /**
  * The reports, as cli/src/report and cli/src/monitor/history.rs define them.
@@ -19,6 +20,9 @@ import { drawChart } from "./chart.js";
  * @property {(Size & {index: number, count: number, state: string, nodes: string[]})[]} shards
  * @property {{address: string, secondsSinceConnect: number, reconnects: number}[]} nodes
  * @property {string[]} unreachableNodes
+ * @property {{address: string, state: string}[]} apiservers
+ * @property {{operation: string}[]} retries
+ * @property {Record<string, {notAfter: number}>} certificates
  * @property {{resource: string, reads: number, hits: number, listedUpstream: number, passed: number, passedBecause: {reason: string}[]}[]} resources
  * @property {{reason: string, causes: Cause[]}[]} passed
  * @property {{enabled: boolean, authorizers: string, reason: string, remedy: string | null} | null} localAuthorization
@@ -37,9 +41,9 @@ const SHOWN_OPERATIONS = 3;
 const SHOWN_RESOURCES = 5;
 
 /** @type {Record<string, string>} */
-const STATE_COLORS = { ready: "good", local: "good", available: "good", loading: "warning", outdated: "warning" };
+const STATE_COLORS = { ready: "good", local: "good", available: "good", loading: "warning", outdated: "warning", degraded: "warning" };
 
-/** Fetches and shows all reports. While weir does not respond, the last ones stay, dimmed. */
+/** Fetches and shows all reports. While weir does not respond, the last ones stay, in gray. */
 async function refresh() {
   try {
     /** @type {[Status, Sample[], Top | null]} */
@@ -53,6 +57,8 @@ async function refresh() {
   } catch (error) {
     show("#error", `No current data from weir (${error}). Retrying.`);
     find("#error").hidden = false;
+    find("#problems").hidden = true;
+    show("#readiness", state("not responding"));
   }
   setTimeout(refresh, POLL_MILLISECONDS);
 }
@@ -73,7 +79,7 @@ function showStatus(status) {
   find("main").hidden = false;
   for (const section of document.querySelectorAll(".clients-only")) section.toggleAttribute("hidden", !status.requests);
   show("#process", `${status.role} · version ${status.version} · up ${duration(status.uptimeSeconds)}`);
-  show("#readiness", state(status.ready ? "ready" : `not ready (failing: ${status.failingChecks.join(", ")})`));
+  showHealth(status);
   show("#tiles", ...tiles(status));
 
   const mirrors = status.mirrors.map((mirror) => [
@@ -86,9 +92,10 @@ function showStatus(status) {
   show("#mirrors", table(["Resource", "State", "#Objects", "#Size", "#Contact"], mirrors, noMirrors));
 
   const isRemote = status.shards.some((shard) => shard.state !== "local");
+  const replicas = expectedReplicas(status);
   const shards = status.shards.map((shard) => [
     `${shard.index}/${shard.count}`,
-    state(shard.state),
+    state(shardState(shard, replicas)),
     ...size(shard),
     ...(isRemote ? [sessions(status.nodes.filter((node) => shard.nodes.includes(node.address)))] : []),
   ]);
@@ -107,6 +114,18 @@ function showStatus(status) {
 
   const passed = status.passed.flatMap(({ reason, causes }) => causes.map((cause) => [reason, count(cause.requests), explain(cause)]));
   show("#passed", table(["Reason", "#Requests", "Explanation"], passed, "Nothing has been passed through."));
+}
+
+/**
+ * The header is green only if there is no problem.
+ * @param {Status} status
+ */
+function showHealth(status) {
+  const problems = findProblems(status);
+  const summary = !status.ready ? "not ready" : problems.length > 0 ? "degraded" : "ready";
+  show("#readiness", element("span", `state ${problems[0]?.color ?? "good"}`, summary));
+  show("#problems", ...problems.map(({ color, text }) => element("div", color, text)));
+  find("#problems").hidden = problems.length === 0;
 }
 
 /**
@@ -158,7 +177,7 @@ function tiles({ role, requests, failedRequests, ownRequests, mirrors, localAuth
   const failed = failures > 0 ? `; failed requests: ${count(failures)}` : "";
   return [
     tile("Hit ratio", percent(hits - listedUpstream, reads), `of ${count(reads)} reads since the start${listed}${failed}`),
-    tile("Saved requests", count(requests.saved), `${count(hits)} served${listed && " or listed upstream"}, less ${own} of ${owner} own`),
+    tile("Saved requests", count(requests.saved), `${count(hits - listedUpstream)} served, less ${own} of ${owner} own`),
     mirrorTile,
     tile("Local authorization", local.enabled ? "On" : "Off", local.enabled ? `for ${local.authorizers}` : local.reason + remedy),
   ];
@@ -181,7 +200,7 @@ function showHistory(samples) {
   });
   showChart("#hit-ratio", { unit: "% of reads", max: 100, series: [{ name: "hit ratio", points: hitRatio }] });
   const series = [
-    { name: "saved", points: points((rate) => rate("hits") - rate("own")) },
+    { name: "saved", points: points((rate) => rate("hits") - rate("listedUpstream") - rate("own")) },
     { name: "passed through", points: points((rate) => rate("passed")) },
     { name: "weir's own", points: points((rate) => rate("own")) },
   ];
@@ -242,11 +261,17 @@ function describe({ verb, resource, namespace, labelSelector, fieldSelector, sha
  */
 function table(columns, rows, ifEmpty) {
   if (rows.length === 0) return element("p", "muted", ifEmpty);
+  const names = columns.map((name) => name.replace("#", ""));
+  /** @type {(tag: string, content: Content, index: number) => HTMLElement} */
+  const cell = (tag, content, index) => {
+    const node = element(tag, columns[index].startsWith("#") ? "number" : "", content);
+    // In a narrow card, each cell shows the name of its column.
+    node.dataset.column = names[index];
+    return node;
+  };
   /** @type {(tag: string, cells: Content[]) => HTMLElement} */
-  const row = (tag, cells) =>
-    element("tr", "", ...cells.map((cell, index) => element(tag, columns[index].startsWith("#") ? "number" : "", cell)));
-  const header = row("th", columns.map((name) => name.replace("#", "")));
-  return element("table", "", header, ...rows.map((cells) => row("td", cells)));
+  const row = (tag, cells) => element("tr", "", ...cells.map((content, index) => cell(tag, content, index)));
+  return element("table", "", row("th", names), ...rows.map((cells) => row("td", cells)));
 }
 
 /** @type {(name: string, value: string, detail: string) => HTMLElement} */
@@ -318,14 +343,25 @@ function element(tag, className, ...children) {
 const find = (selector) => /** @type {HTMLElement} */ (document.querySelector(selector));
 
 /**
- * Replaces an element's content, unless the reader has selected text in it to copy.
- * @param {string} selector
- * @param {...Content} children
+ * Sets an element's content.
+ * @type {(selector: string, ...children: Content[]) => void}
  */
-function show(selector, ...children) {
-  const selection = getSelection();
-  const isSelected = selection && !selection.isCollapsed && find(selector).contains(selection.anchorNode);
-  if (!isSelected) find(selector).replaceChildren(...children);
+const show = (selector, ...children) => update(find(selector), element("div", "", ...children));
+
+/**
+ * Gives `shown` the children of `wanted`. The nodes that have not changed stay, and so does a selection in them.
+ * @param {Node} shown
+ * @param {Node} wanted
+ */
+function update(shown, wanted) {
+  const old = [...shown.childNodes];
+  for (const child of [...wanted.childNodes]) {
+    const current = old.shift();
+    if (!current) shown.appendChild(child);
+    else if (current.cloneNode().isEqualNode(child.cloneNode())) update(current, child);
+    else current.replaceWith(child);
+  }
+  for (const node of old) node.remove();
 }
 
 refresh();

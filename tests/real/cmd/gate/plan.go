@@ -49,7 +49,7 @@ const (
 	// oneProcessTests are the simulated scenarios that reach into the process or expect what only one process knows at once.
 	oneProcessTests = "memory:: restored_proofs:: resumes:: liveness::a_shard_selector_gets_429_while"
 	nodeTests       = "nodes::"
-	browserTests    = "monitoring::the_page_ monitoring::a_proxy_and_a_shard_node_"
+	browserTests    = "monitoring::page:: monitoring::the_page_ monitoring::a_proxy_and_a_shard_node_"
 	// heapMetricTest checks the row of a metric that only a build with jemalloc has.
 	heapMetricTest = "docs::metrics::"
 	releaseTest    = "^TestRelease"
@@ -104,7 +104,7 @@ var gatePlans = []plan{
 	{name: "ruff", command: []string{"tests/ruff.sh"}, needs: []*tool{python}},
 	{name: "macos", seconds: 110, command: []string{"tests/macos.sh"}, needs: []*tool{minimumRust}},
 	{name: "make-test", alone: true},
-	{name: "browser", rust: "command", seconds: 8, only: browserTests + " " + heapMetricTest, ignored: true, needs: []*tool{browser}},
+	{name: "browser", rust: "command", seconds: 30, only: browserTests + " " + heapMetricTest, ignored: true, needs: []*tool{browser}},
 }
 
 // longPlans are the jobs of `make test-long`. They run with WEIR_LONG=1, which gives larger counts, new seeds, and the
