@@ -10,7 +10,7 @@ mod watch;
 
 use weir_core::{ObjectKey, ResourceVersion};
 
-pub use self::expected::ExpectedState;
+pub(crate) use self::expected::ExpectedState;
 pub(crate) use self::list::Freshness;
 pub(crate) use self::watch::{WatchCheck, WatchStart};
 
@@ -101,7 +101,7 @@ pub enum Violation {
         /// The requested revision.
         asked: ResourceVersion,
     },
-    /// A list item older than the object was at the list's revision.
+    /// A list item that is not the object's version at the list's revision.
     #[error("a list at {at} has {key} at {got}, expected {wanted}")]
     Content {
         /// The revision of the list.
@@ -117,6 +117,16 @@ pub enum Violation {
     #[error("a list at {at} is missing {key}")]
     Lacking {
         /// The revision of the list.
+        at: ResourceVersion,
+        /// The object.
+        key: ObjectKey,
+    },
+    /// An object missing from the list that the expected state has come from.
+    #[error("its first list, at {at}, is missing {key}")]
+    Overlooked {
+        /// The name of the server that sent that list.
+        reference: String,
+        /// The revision of that list.
         at: ResourceVersion,
         /// The object.
         key: ObjectKey,

@@ -10,6 +10,10 @@ use weir_core::{HashRange, ObjectKey};
 /// Prefix of the generator's namespaces and cluster-scoped objects.
 pub(crate) const PREFIX: &str = "weir-bench-";
 
+/// The label on everything that the generator creates: its key and its value.
+pub(crate) const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
+pub(crate) const MANAGER: &str = "weir-bench";
+
 /// The label selector for everything that the generator creates, as a query parameter.
 pub(crate) const OWN_OBJECTS: &str = "labelSelector=app.kubernetes.io%2Fmanaged-by%3Dweir-bench";
 

@@ -45,6 +45,8 @@ pub(crate) struct DecodedObject {
     pub(crate) node: String,
     /// Its label `tier`; empty if none.
     pub(crate) tier: String,
+    /// Whether it has the label that the generator gives to its objects.
+    pub(crate) has_own_label: bool,
 }
 
 /// A response that cannot be decoded.

@@ -1,5 +1,7 @@
-//! Populates a cluster with realistic objects. Existing objects are left unchanged, so rerunning resumes an
-//! interrupted fill. [`clean()`] removes them.
+//! Populates a cluster with realistic objects. A rerun creates the missing objects and completes the half-made
+//! ones. [`clean()`] removes them.
+//!
+//! The workloads change and delete their objects, so an object with a fill's name but without its label is an error.
 //!
 //! A fill is not a measurement: it is closed-loop, with a fixed number of requests in flight.
 
@@ -17,9 +19,9 @@ use tokio::time::Instant;
 use weir_core::ObjectKey;
 
 pub use self::clean::{clean, clean_namespaces};
-pub(crate) use self::objects::ObjectBodies;
+pub(crate) use self::objects::{ObjectBodies, restricted_context};
 use crate::client::{ApiRequest, LoadClient, RequestError};
-use crate::collection::{PREFIX, ResourceKind};
+use crate::collection::{MANAGED_BY, MANAGER, PREFIX, ResourceKind};
 use crate::run::{Endpoint, RunError};
 
 /// The objects to create.
@@ -46,6 +48,8 @@ pub struct FillSummary {
     pub created: usize,
     /// Number of objects that already existed.
     pub existed: usize,
+    /// The part of `existed` that lacked its status, and has got it.
+    pub completed: usize,
     /// How long it took.
     pub took: Duration,
 }
@@ -54,18 +58,15 @@ pub struct FillSummary {
 pub(crate) enum CreateOutcome {
     Created,
     Existed,
+    Completed,
 }
 
-/// Backoff after a 429, for up to `MAX_ATTEMPTS` attempts.
+/// Backoff after a 429 or a quota's conflict, for up to `MAX_ATTEMPTS` attempts.
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_ATTEMPTS: usize = 30;
 
 /// Typical size of a node with its images and conditions.
 pub(crate) const NODE_BYTES: usize = 6_000;
-
-/// The label on everything that a fill creates: its key and its value.
-pub(crate) const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
-pub(crate) const MANAGER: &str = "weir-bench";
 
 /// Creates the missing objects and their namespaces. Pods also get their nodes, which the summary leaves out:
 /// the pod garbage collector deletes a pod whose node does not exist.
@@ -94,13 +95,17 @@ pub(crate) async fn create_namespace(
     kind: ResourceKind,
     name: &str,
 ) -> Result<(), RunError> {
+    // Neither object is changed, so either may be somebody else's.
     let request = ApiRequest::create("/api/v1/namespaces", objects::namespace(name));
-    create(client, &request).await.map_err(|source| request_error("create a namespace", source))?;
+    create_or_get(client, &request, name)
+        .await
+        .map_err(|source| request_error("create a namespace", source))?;
     if kind == ResourceKind::Pods {
         // Admission rejects pods until their service account exists, and its controller may be late.
         let path = format!("/api/v1/namespaces/{name}/serviceaccounts");
         let request = ApiRequest::create(path, objects::service_account());
-        create(client, &request).await.map_err(|source| request_error("create a service account", source))?;
+        let created = create_or_get(client, &request, objects::SERVICE_ACCOUNT).await;
+        created.map_err(|source| request_error("create a service account", source))?;
     }
     Ok(())
 }
@@ -118,6 +123,10 @@ pub(crate) async fn create_objects(
         match outcome? {
             CreateOutcome::Created => summary.created += 1,
             CreateOutcome::Existed => summary.existed += 1,
+            CreateOutcome::Completed => {
+                summary.existed += 1;
+                summary.completed += 1;
+            }
         }
     }
     Ok(summary)
@@ -141,9 +150,13 @@ pub(crate) async fn create_from(
 ) -> Result<CreateOutcome, RunError> {
     let ObjectBodies { object, status } = bodies;
     let request = ApiRequest::create(kind.collection(key.namespace()), object);
-    let outcome =
-        create(client, &request).await.map_err(|source| request_error("create an object", source))?;
-    if let (Some(status), CreateOutcome::Created) = (status, outcome) {
+    let is_pending = |pod: &Value| pod["status"]["phase"].as_str().is_none_or(|phase| phase == "Pending");
+    let outcome = match create_own(client, &request, key.name()).await? {
+        None => CreateOutcome::Created,
+        Some(existing) if status.is_some() && is_pending(&existing) => CreateOutcome::Completed,
+        Some(_) => return Ok(CreateOutcome::Existed),
+    };
+    if let Some(status) = status {
         let request = ApiRequest::patch(format!("{}/status", kind.object(key)), status);
         send_with_retries(client, &request)
             .await
@@ -159,10 +172,53 @@ pub(crate) fn creation(collection: String, name: &str, mut object: Value) -> Api
     ApiRequest::create(collection, object.to_string())
 }
 
-pub(crate) async fn create(client: &LoadClient, request: &ApiRequest) -> Result<CreateOutcome, RequestError> {
-    match send_with_retries(client, request).await {
-        Err(RequestError::Refused { status: StatusCode::CONFLICT, .. }) => Ok(CreateOutcome::Existed),
-        result => result.map(|_| CreateOutcome::Created),
+/// Creates the object `name`, or returns the existing one. Fails if that lacks the generator's label.
+pub(crate) async fn create_own(
+    client: &LoadClient,
+    request: &ApiRequest,
+    name: &str,
+) -> Result<Option<Value>, RunError> {
+    let existing = Box::pin(create_or_get(client, request, name)).await;
+    let Some(body) = existing.map_err(|source| request_error("create an object", source))? else {
+        return Ok(None);
+    };
+    let object: Value = serde_json::from_slice(&body).map_err(|error| {
+        request_error("create an object", RequestError::Unreadable(Box::new(error.into())))
+    })?;
+    if object["metadata"]["labels"][MANAGED_BY] != MANAGER {
+        return Err(RunError::Unfit(format!(
+            "{}/{name} exists without the label {MANAGED_BY}={MANAGER}, and weir bench needs its name; delete it, or \
+             use another cluster",
+            request.path
+        )));
+    }
+    Ok(Some(object))
+}
+
+/// Creates the object `name`, or returns the existing one. A 409 alone does not show that there is one: admission also
+/// sends it when its update of a quota conflicts.
+async fn create_or_get(
+    client: &LoadClient,
+    request: &ApiRequest,
+    name: &str,
+) -> Result<Option<Bytes>, RequestError> {
+    let get = ApiRequest::get(format!("{}/{name}", request.path));
+    let mut attempts = 1;
+    loop {
+        let conflict = match send_with_retries(client, request).await {
+            Err(error) if error.status() == Some(StatusCode::CONFLICT) => error,
+            result => return result.map(|_| None),
+        };
+        match send_with_retries(client, &get).await {
+            Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => {}
+            result => return result.map(Some),
+        }
+        if attempts == MAX_ATTEMPTS {
+            return Err(conflict);
+        }
+        attempts += 1;
+        // Creations that have conflicted must not come back together.
+        tokio::time::sleep(RETRY_BACKOFF.mul_f64(rand::random())).await;
     }
 }
 

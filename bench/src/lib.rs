@@ -2,8 +2,8 @@
 //! measures and verifies the responses. An incorrect response fails the run instead of producing a result.
 //!
 //! The load is open-loop: send times are fixed in advance and latency counts from them, which avoids
-//! coordinated omission when a server stalls ([`schedule`]). The expected state comes from the generator's
-//! own writes ([`check`]), not from another server.
+//! coordinated omission when a server stalls ([`schedule`]). The expected state is one list, from another
+//! server than the one under test where there is one, and the generator's own writes since then ([`check`]).
 //!
 //! Read the modules in this order. Each imports only those above it.
 //!
@@ -14,8 +14,8 @@
 //! | `server_cost`, [`target`] | the apiserver's cost from its metrics; an endpoint's address and credentials |
 //! | [`collection`], `resources`, [`decode`], [`client`] | the paths of resources, the decoder of responses, and the HTTP client |
 //! | [`check`], [`writer`] | the expected state with the checks against it, and the writes that change it |
-//! | [`run`] | the endpoint under test, the loop that sends a schedule, and the tally of outcomes |
-//! | `guard`, `meter`, `event_stream` | the refusal of a remote cluster behind a weir; the cost of one measurement; a watch's events |
+//! | [`run`] | the endpoint under test, the source of its expected state, the loop that sends a schedule, and the tally of outcomes |
+//! | `guard`, `meter`, `event_stream` | the refusal of a cluster that may be in use; the cost of one measurement; a watch's events |
 //! | [`fill`] | the creation and deletion of objects |
 //! | [`lists`], [`watchers`] | the list scenario, and the watch clients of all other scenarios |
 //! | `node` | the requests of a kubelet, a kube-proxy and a node agent |
@@ -70,7 +70,7 @@ pub use meter::attach_meters;
 pub use profile::{Profile, ProfileError};
 pub use report::document::Document;
 pub use report::require::Requirement;
-pub use report::summary::DECISIVE_ROUNDS;
+pub use report::verdict::DECISIVE_ROUNDS;
 pub use target::meter::MeterOptions;
 pub use target::origin::OriginError;
 pub use workload::Workload;

@@ -11,7 +11,7 @@ use weir_core::ResourceVersion;
 
 use crate::check::{ExpectedState, Freshness, Violation};
 use crate::client::{ApiRequest, LoadClient};
-use crate::collection::{ResourceKind, Scope, quote, shard_scopes, with_query};
+use crate::collection::{OWN_OBJECTS, ResourceKind, Scope, quote, shard_scopes, with_query};
 use crate::decode::DecodedList;
 use crate::latency::Latency;
 use crate::meter::Window;
@@ -46,8 +46,28 @@ impl ListSettings {
     /// Measures one row.
     pub async fn run(&self, endpoint: &Endpoint, plan: Plan) -> Result<Row, RunError> {
         let client = endpoint.client();
-        let expected = endpoint.expected_state(&client, self.kind).await?;
-        self.run_with(endpoint, client, Writer::new(endpoint.writing_client(), expected), plan).await
+        let writer = endpoint.writer(self.kind).await?;
+        if endpoint.writes.is_some() {
+            Box::pin(self.check_own_objects(endpoint, &client, &writer)).await?;
+        }
+        self.run_with(endpoint, client, writer, plan).await
+    }
+
+    /// Checks the endpoint's list of all the generator's objects. A cache that starts on demand thereby gets the same
+    /// unmeasured reads as when the expected state comes from it.
+    async fn check_own_objects(
+        &self,
+        endpoint: &Endpoint,
+        client: &LoadClient,
+        writer: &Writer,
+    ) -> Result<(), RunError> {
+        let path = format!("{}?{OWN_OBJECTS}", self.kind.collection(""));
+        let body = client.fetch(&ApiRequest::get(&path)).await;
+        let body = body.map_err(|source| RunError::Request { what: "list the existing objects", source })?;
+        let list = DecodedList::parse(&body).map_err(|source| endpoint.decode_error(&path, source))?;
+        let verified =
+            writer.verify(|expected| expected.check_list(&list, &Scope::All, Freshness::Any)).await;
+        verified.map_err(|violation| endpoint.violation_error(&path, violation))
     }
 
     /// Like [`Self::run`], but verifies against a writer that other tasks may use concurrently.

@@ -6,10 +6,12 @@ mod conclusion;
 pub(crate) mod document;
 mod html;
 mod merge;
+mod opening;
 pub(crate) mod require;
 pub(crate) mod subject;
-pub(crate) mod summary;
+mod summary;
 mod table;
+pub(crate) mod verdict;
 
 use serde::Serialize;
 
@@ -143,7 +145,7 @@ impl Figure {
     pub(crate) const LISTED: &str = "of them after a direct list";
     /// The parts of `PASSED`. Each ends with a reason in `Weir-Answered-By`.
     pub(crate) const PASSED_FOR: [&str; 13] = [
-        "of them for freshness",
+        Self::FOR_FRESHNESS,
         "of them for not mirrored",
         "of them for lone request",
         "of them for mirror is loading",
@@ -157,6 +159,9 @@ impl Figure {
         "of them for audit",
         "of them for not a read of objects",
     ];
+    pub(crate) const FOR_FRESHNESS: &str = "of them for freshness";
+    /// The part of `FOR_FRESHNESS` that weir passes by design, and not for want of a proof.
+    pub(crate) const CONSISTENT_GETS: &str = "consistent gets among the passed";
     pub(crate) const LATENESS: &str = "generator late by ms";
     pub(crate) const SERVER_CPU: &str = "apiserver CPU s";
     pub(crate) const SERVER_IDLE_CPU: &str = "apiserver idle CPU s";
@@ -254,6 +259,11 @@ impl Row {
     /// Number of failed requests that their clients did not send again.
     fn given_up(&self) -> u64 {
         self.failures.iter().filter(|failure| !failure.is_retried()).map(|failure| failure.count).sum()
+    }
+
+    /// Whether the row got its whole load, and no request failed for good.
+    fn is_valid(&self) -> bool {
+        !self.void && self.given_up() == 0
     }
 
     /// Number of failed requests, including those that were retried.

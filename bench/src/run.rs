@@ -1,6 +1,7 @@
 //! Shared by all scenarios: the endpoint under test, request pacing and run errors.
 
 mod read_error;
+mod reference;
 mod sources;
 mod tally;
 mod timeline;
@@ -11,21 +12,19 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
-use weir_core::ResourceVersion;
 use weir_daemon::Lifecycle;
 
 pub(crate) use self::read_error::ReadError;
 pub(crate) use self::sources::Sources;
 pub(crate) use self::tally::{Outcome, Tally};
-use crate::check::{ExpectedState, Violation};
+use crate::check::Violation;
 use crate::client::{ApiRequest, ClientOptions, LoadClient, RequestError};
-use crate::collection::{OWN_OBJECTS, ResourceKind, Scope, with_query};
-use crate::decode::{DecodeError, DecodedObject};
+use crate::collection::{ResourceKind, Scope, with_query};
+use crate::decode::DecodeError;
 use crate::report::Row;
 use crate::schedule::Schedule;
 use crate::servers::{ProcessError, ServerPid, UsageSnapshot};
 use crate::target::{Target, TargetError};
-use crate::writer::Writer;
 
 /// An endpoint under test.
 #[derive(Clone)]
@@ -38,6 +37,8 @@ pub struct Endpoint {
     pub pids: Vec<ServerPid>,
     /// Where writes go, if two compared endpoints share one write target.
     pub writes: Option<Arc<WriteTarget>>,
+    /// The compared endpoint that judges this one, if the two are one cluster. A comparison sets it.
+    pub other_side: Option<Arc<Endpoint>>,
     /// Connection options for its clients.
     pub client_options: ClientOptions,
     /// Owner of the generator's tasks.
@@ -47,6 +48,8 @@ pub struct Endpoint {
 /// The endpoint that receives the writes of a comparison.
 #[derive(Clone)]
 pub struct WriteTarget {
+    /// Its name in reports.
+    pub name: String,
     /// Its address and credentials.
     pub target: Target,
     /// The other compared endpoint's processes, if the cost of writes is to be subtracted from its results.
@@ -224,57 +227,6 @@ impl Endpoint {
         }
     }
 
-    /// A writer of the generator's own objects.
-    pub async fn writer(&self, kind: ResourceKind) -> Result<Writer, RunError> {
-        let client = self.writing_client();
-        let expected = self.expected_state(&client, kind).await?;
-        Ok(Writer::new(client, expected))
-    }
-
-    /// Lists the generator's objects to build the expected state. Fails if there are none.
-    pub async fn expected_state(
-        &self,
-        client: &LoadClient,
-        kind: ResourceKind,
-    ) -> Result<ExpectedState, RunError> {
-        let expected = self.expected_state_or_empty(client, kind).await?;
-        if expected.is_empty() { Err(RunError::Empty(kind)) } else { Ok(expected) }
-    }
-
-    /// Like [`Self::expected_state`], but accepts an empty collection.
-    pub(crate) async fn expected_state_or_empty(
-        &self,
-        client: &LoadClient,
-        kind: ResourceKind,
-    ) -> Result<ExpectedState, RunError> {
-        let (rv, objects) = self.list_own(client, &kind.collection("")).await?;
-        Ok(self.expect(kind, rv, objects))
-    }
-
-    /// Lists the objects of a collection that have the generator's label.
-    pub(crate) async fn list_own(
-        &self,
-        client: &LoadClient,
-        collection: &str,
-    ) -> Result<(ResourceVersion, Vec<DecodedObject>), RunError> {
-        let request = ApiRequest::get(format!("{collection}?{OWN_OBJECTS}"));
-        let body = client.fetch(&request).await;
-        let body = body.map_err(|source| RunError::Request { what: "list the existing objects", source })?;
-        DecodedObject::parse_list(&body).map_err(|source| self.decode_error(&request.path, source))
-    }
-
-    /// Makes a list the expected state, and counts its objects for the report.
-    pub(crate) fn expect(
-        &self,
-        kind: ResourceKind,
-        rv: ResourceVersion,
-        objects: Vec<DecodedObject>,
-    ) -> ExpectedState {
-        let expected = ExpectedState::new(kind, rv, objects);
-        self.target.meter.record_objects(kind.plural(), expected.len());
-        expected
-    }
-
     /// Fails if the scope is a shard, and the server does not confirm its selector. It may then ignore it.
     pub(crate) async fn require_support(&self, kind: ResourceKind, scope: &Scope) -> Result<(), RunError> {
         let Scope::Shard(_) = scope else { return Ok(()) };
@@ -306,7 +258,11 @@ impl Endpoint {
 
     /// The error for an incorrect response to a request for `path`.
     pub(crate) fn violation_error(&self, path: &str, violation: Violation) -> RunError {
-        RunError::Wrong { endpoint: self.name.clone(), what: path.to_owned(), wrong: Box::new(violation) }
+        let endpoint = match &violation {
+            Violation::Overlooked { reference, .. } => reference.clone(),
+            _ => self.name.clone(),
+        };
+        RunError::Wrong { endpoint, what: path.to_owned(), wrong: Box::new(violation) }
     }
 
     /// The error for an undecodable response to a request for `path`.

@@ -16,7 +16,6 @@ use crate::collection::{ResourceKind, Scope};
 use crate::report::Row;
 use crate::run::{Endpoint, RunError};
 use crate::watchers::{SyncMode, WatchSpec, WatcherGroup};
-use crate::writer::Writer;
 
 /// Settings for a reconnect storm.
 #[derive(Clone, Debug)]
@@ -38,11 +37,9 @@ pub struct StormSettings {
 impl StormSettings {
     /// Measures one row.
     pub async fn run(&self, endpoint: &Endpoint) -> Result<Row, RunError> {
-        let client = endpoint.client();
-        let expected = endpoint.expected_state(&client, self.kind).await?;
-        let scopes = self.scopes(&expected)?;
+        let writer = endpoint.writer(self.kind).await?;
+        let scopes = writer.with_expected(|expected| self.scopes(expected))?;
         let targets = endpoint.targets(&self.tokens)?;
-        let writer = Writer::new(client, expected);
         let audit_error = |error| RunError::Unfit(format!("cannot read the audit log: {error}"));
         let log = OptionFuture::from(self.audit_log.as_deref().map(AuditLog::from_now)).await;
         let log = log.transpose().map_err(audit_error)?;

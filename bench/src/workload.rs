@@ -1,5 +1,6 @@
 //! Runs a workload against one endpoint, or alternately against two.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
@@ -88,7 +89,8 @@ impl Workload {
             }
             Endpoints::Two { a, b, .. } => (a, b),
         };
-        let mut sides = [self.side(a), self.side(b)];
+        let [a, b] = with_judge(a, b);
+        let mut sides = [self.side(&a), self.side(&b)];
         // For each scenario, the pairs of all rounds.
         let mut compared: Vec<Vec<(Row, Row)>> = Vec::new();
         let measured = async {
@@ -179,4 +181,14 @@ impl Workload {
         }
         if endpoint.lifecycle.is_stopping() { Err(RunError::Stopped) } else { measured }
     }
+}
+
+/// Lets B judge A, unless only B is a weir. A weir then gets no list for the other side, which could start a mirror.
+fn with_judge(a: &Endpoint, b: &Endpoint) -> [Endpoint; 2] {
+    let is_weir = |endpoint: &Endpoint| endpoint.target.meter.subject.lock().through_weir;
+    let judged = |endpoint: &Endpoint, judge: &Endpoint| Endpoint {
+        other_side: Some(Arc::new(judge.clone())),
+        ..endpoint.clone()
+    };
+    if is_weir(b) && !is_weir(a) { [a.clone(), judged(b, a)] } else { [judged(a, b), b.clone()] }
 }

@@ -33,8 +33,16 @@ pub(crate) struct Clock {
 #[derive(Clone)]
 pub struct Writer(Arc<Shared>);
 
+/// The server that the expected state has come from. It also tells whether another client has changed an object.
+#[derive(Clone)]
+pub(crate) struct Reference {
+    pub(crate) name: String,
+    pub(crate) client: LoadClient,
+}
+
 struct Shared {
     client: LoadClient,
+    reference: Reference,
     kind: ResourceKind,
     /// The resource, if it is not that of `kind`.
     resource: Option<Resource>,
@@ -88,19 +96,17 @@ impl Clock {
 }
 
 impl Writer {
-    /// Creates a writer for the objects in `expected`.
-    pub(crate) fn new(client: LoadClient, expected: ExpectedState) -> Self {
-        Self::in_resource(client, expected, None)
-    }
-
-    /// Like [`Self::new`]. With a `resource`, the objects are in that resource, and only named like those of their kind.
-    pub(crate) fn in_resource(
+    /// Creates a writer for the objects in `expected`. With a `resource`, the objects are in that resource, and only
+    /// named like those of their kind.
+    pub(crate) fn new(
         client: LoadClient,
+        reference: Reference,
         expected: ExpectedState,
         resource: Option<Resource>,
     ) -> Self {
         Self(Arc::new(Shared {
             client,
+            reference,
             kind: expected.kind(),
             resource,
             keys: expected.keys(),
@@ -195,17 +201,30 @@ impl Writer {
                 {
                     self.0.expected.lock().exclude(&key);
                 }
-                // Another client has created it, or removed the generator's label.
-                Err(Violation::Invented { key, .. }) if self.get(&key).await.is_ok() => {
-                    self.0.expected.lock().exclude(&key);
-                }
+                Err(Violation::Invented { at, key }) => self.excuse_unknown(at, key).await?,
                 verified => return verified,
             }
         }
     }
 
+    /// Excludes an object that a list at `at` has and the expected state lacks, if another client has created it or has
+    /// removed the generator's label.
+    async fn excuse_unknown(&self, at: ResourceVersion, key: ObjectKey) -> Result<(), Violation> {
+        let Ok(body) = self.get(&key).await else { return Err(Violation::Invented { at, key }) };
+        let listed_at = self.with_expected(ExpectedState::listed_at);
+        if DecodedObject::parse(&body).is_ok_and(|object| object.has_own_label && object.rv <= listed_at) {
+            return Err(Violation::Overlooked {
+                reference: self.0.reference.name.clone(),
+                at: listed_at,
+                key,
+            });
+        }
+        self.0.expected.lock().exclude(&key);
+        Ok(())
+    }
+
     async fn get(&self, key: &ObjectKey) -> Result<Bytes, RequestError> {
-        Box::pin(self.0.client.fetch(&ApiRequest::get(self.object_path(key)))).await
+        Box::pin(self.0.reference.client.fetch(&ApiRequest::get(self.object_path(key)))).await
     }
 
     /// Whether an object was deleted or its selectable attributes changed.

@@ -11,7 +11,7 @@ use crate::decode::DecodedObject;
 
 /// The expected state of a collection.
 #[derive(Clone, Debug)]
-pub struct ExpectedState {
+pub(crate) struct ExpectedState {
     kind: ResourceKind,
     listed_at: ResourceVersion,
     newest: ResourceVersion,
@@ -50,7 +50,7 @@ impl ExpectedState {
     /// create.
     pub(crate) fn new(kind: ResourceKind, from: ResourceVersion, objects: Vec<DecodedObject>) -> Self {
         let own = objects.into_iter().filter(|object| kind.is_own(&object.key));
-        let objects = own.map(|DecodedObject { key, rv, uid, node, tier }| {
+        let objects = own.map(|DecodedObject { key, rv, uid, node, tier, .. }| {
             let attributes = Arc::new(Attributes { uid_hash: fnv1a64(uid.as_bytes()), node, tier });
             (key, ObjectHistory { attributes, versions: vec![rv] })
         });
@@ -87,7 +87,7 @@ impl ExpectedState {
         if self.objects.contains_key(&object.key) {
             return self.record_write(&object.key, object.rv);
         }
-        let DecodedObject { key, rv, uid, node, tier } = object.clone();
+        let DecodedObject { key, rv, uid, node, tier, .. } = object.clone();
         self.newest = self.newest.max(rv);
         let attributes = Some(Arc::new(Attributes { uid_hash: fnv1a64(uid.as_bytes()), node, tier }));
         self.writes.insert(rv, AcknowledgedWrite { key, attributes });
@@ -112,7 +112,13 @@ impl ExpectedState {
         self.kind
     }
 
-    /// The revision of the initial list. Earlier states are unknown.
+    /// Whether the object's state at `at` is known. Before the initial list, only an object that has not changed between
+    /// `at` and that list is known.
+    pub(super) fn is_known_at(&self, key: &ObjectKey, at: ResourceVersion) -> bool {
+        at >= self.listed_at || self.objects.get(key).is_some_and(|history| history.versions[0] <= at)
+    }
+
+    /// The revision of the initial list.
     pub(crate) fn listed_at(&self) -> ResourceVersion {
         self.listed_at
     }
@@ -128,12 +134,12 @@ impl ExpectedState {
     }
 
     /// Number of objects.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.objects.len()
     }
 
     /// Whether there are no objects.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.objects.is_empty()
     }
 

@@ -18,8 +18,8 @@ pub(crate) enum Freshness {
 }
 
 impl ExpectedState {
-    /// Verifies a complete list, with its pages concatenated. A list older than the initial read is checked
-    /// only for freshness and internal consistency, because the state at that time is unknown.
+    /// Verifies a complete list, with its pages concatenated. In a list that is older than the initial read,
+    /// the objects that have changed in between are unknown, and are skipped.
     pub(crate) fn check_list(
         &self,
         list: &DecodedList,
@@ -42,15 +42,16 @@ impl ExpectedState {
         {
             return Err(Violation::Order { at, key: second.key.clone() });
         }
-        if at < self.listed_at() { Ok(()) } else { self.check_content(list, scope) }
+        self.check_content(list, scope)
     }
 
     /// Compares the list with the expected objects. Both are in key order.
     fn check_content(&self, list: &DecodedList, scope: &Scope) -> Result<(), Violation> {
         let at = list.rv;
-        let is_verified = |key| self.kind().is_own(key) && !self.excluded.contains(key);
+        let is_verified =
+            |key| self.kind().is_own(key) && !self.excluded.contains(key) && self.is_known_at(key, at);
         let mut items = list.items.iter().filter(|item| is_verified(&item.key)).peekable();
-        for (key, history) in self.within(scope) {
+        for (key, history) in self.within(scope).filter(|(key, _)| self.is_known_at(key, at)) {
             let missing = || Violation::Lacking { at, key: key.clone() };
             let item = items.next().ok_or_else(missing)?;
             if item.key.as_str() > key.as_str() {
@@ -60,9 +61,9 @@ impl ExpectedState {
                 return Err(self.unexpected_item(&item.key, at));
             }
             let expected = history.version_at(at);
-            // A newer item (up to the list's revision) comes from an unrecorded write: one by another
-            // program, or one whose response was lost.
-            if item.rv < expected {
+            // A write after the initial list may be unrecorded: one by another program, or one whose response was lost.
+            let is_unrecorded = item.rv > expected.max(self.listed_at());
+            if item.rv != expected && !is_unrecorded {
                 return Err(Violation::Content { at, key: key.clone(), got: item.rv, wanted: expected });
             }
         }

@@ -21,6 +21,7 @@ fn object(name: &str, at: u64) -> DecodedObject {
         uid: name.to_owned(),
         node: format!("on-{name}"),
         tier: "t".into(),
+        has_own_label: true,
     }
 }
 
@@ -81,6 +82,22 @@ fn list_missing_any_object_is_rejected() {
         let (name, _) = items.remove(missing);
         assert_eq!(verify(&list(17, &items)), Err(Violation::Lacking { at: rv(17), key: key(name) }));
     }
+}
+
+#[test]
+fn list_from_before_the_initial_one_must_have_the_objects_that_are_unchanged_since() {
+    // c was written at 10, and d was deleted by then.
+    verify(&list(8, &[("a", 5), ("b", 7)])).unwrap();
+    verify(&list(8, &[("a", 5), ("b", 7), ("c", 2), ("d", 3)])).unwrap();
+    assert_eq!(verify(&list(8, &[("a", 5)])), Err(Violation::Lacking { at: rv(8), key: key("b") }));
+    let outdated = verify(&list(8, &[("a", 4), ("b", 7)]));
+    assert_eq!(outdated, Err(Violation::Content { at: rv(8), key: key("a"), got: rv(4), wanted: rv(5) }));
+}
+
+#[test]
+fn version_that_contradicts_the_initial_list_is_rejected() {
+    let result = verify(&list(11, &[("a", 9), ("b", 7), ("c", 10)]));
+    assert_eq!(result, Err(Violation::Content { at: rv(11), key: key("a"), got: rv(9), wanted: rv(5) }));
 }
 
 #[test]

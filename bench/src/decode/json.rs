@@ -6,6 +6,7 @@ use serde::Deserialize;
 use weir_core::{ObjectKey, ResourceVersion};
 
 use super::{DecodeError, DecodedItem, DecodedList, DecodedObject, ParseRevision, revision};
+use crate::collection::MANAGER;
 
 #[derive(Deserialize)]
 struct RawList<'a, T> {
@@ -72,6 +73,8 @@ struct RawObjectMetadata {
 struct RawLabels {
     #[serde(default)]
     tier: String,
+    #[serde(default, rename = "app.kubernetes.io/managed-by")]
+    managed_by: String,
 }
 
 #[derive(Default, Deserialize)]
@@ -105,5 +108,6 @@ pub(super) fn convert_object(raw: RawObject) -> Result<DecodedObject, DecodeErro
     let key = ObjectKey::new(&metadata.namespace, &metadata.name);
     let rv = revision(&metadata.resource_version)?;
     let RawObjectMetadata { uid, labels, .. } = metadata;
-    Ok(DecodedObject { key, rv, uid, node: spec.node_name, tier: labels.tier })
+    let has_own_label = labels.managed_by == MANAGER;
+    Ok(DecodedObject { key, rv, uid, node: spec.node_name, tier: labels.tier, has_own_label })
 }

@@ -124,12 +124,25 @@ async fn namespace_paths(endpoint: &Endpoint, client: &LoadClient) -> Result<Vec
 }
 
 /// The keys of a collection's objects that have a fill's label; none if the resource is not served.
-pub(crate) async fn labelled(
+async fn labelled(
     endpoint: &Endpoint,
     client: &LoadClient,
     collection: &str,
 ) -> Result<Vec<ObjectKey>, RunError> {
-    let first = format!("{collection}?{OWN_OBJECTS}&limit={PAGE_SIZE}");
+    labelled_where(endpoint, client, collection, "").await
+}
+
+/// Like [`labelled`], with a field selector, which may be empty.
+pub(crate) async fn labelled_where(
+    endpoint: &Endpoint,
+    client: &LoadClient,
+    collection: &str,
+    fields: &str,
+) -> Result<Vec<ObjectKey>, RunError> {
+    let mut first = format!("{collection}?{OWN_OBJECTS}&limit={PAGE_SIZE}");
+    if !fields.is_empty() {
+        first += &format!("&fieldSelector={}", quote(fields));
+    }
     let mut request = ApiRequest { accept: media_types::METADATA, ..ApiRequest::get(first.clone()) };
     let mut keys = Vec::new();
     loop {

@@ -10,14 +10,17 @@ use rand::{Rng as _, SeedableRng as _, distr::Alphanumeric};
 use serde_json::{Value, json};
 use weir_core::ObjectKey;
 
-use super::{FillSettings, MANAGED_BY, MANAGER, node};
-use crate::collection::{DUE_ANNOTATION, NUMBER_ANNOTATION, ResourceKind, TIERS};
+use super::{FillSettings, node};
+use crate::collection::{DUE_ANNOTATION, MANAGED_BY, MANAGER, NUMBER_ANNOTATION, ResourceKind, TIERS};
 
 /// An object's create body, and its status patch if it needs one.
 pub(crate) struct ObjectBodies {
     pub(crate) object: Bytes,
     pub(crate) status: Option<Bytes>,
 }
+
+/// The name of the pods' service account.
+pub(super) const SERVICE_ACCOUNT: &str = "default";
 
 /// The timestamp used in all objects.
 const TIME: &str = "2026-01-01T00:00:00Z";
@@ -76,7 +79,7 @@ pub(super) fn namespace(name: &str) -> Bytes {
 
 /// The service account of the pods.
 pub(super) fn service_account() -> Bytes {
-    bare("ServiceAccount", "default")
+    bare("ServiceAccount", SERVICE_ACCOUNT)
 }
 
 fn bare(kind: &str, name: &str) -> Bytes {
@@ -171,7 +174,7 @@ fn pod(settings: FillSettings, number: usize) -> Value {
         "containers": [container()],
         "volumes": [{"name": "scratch", "emptyDir": {}}],
         "restartPolicy": "Always", "dnsPolicy": "ClusterFirst", "schedulerName": "default-scheduler",
-        "serviceAccountName": "default", "automountServiceAccountToken": false,
+        "serviceAccountName": SERVICE_ACCOUNT, "automountServiceAccountToken": false,
         "terminationGracePeriodSeconds": 30, "enableServiceLinks": false, "securityContext": {},
         "tolerations": [{"operator": "Exists"}],
     }})
@@ -186,6 +189,15 @@ fn container() -> Value {
             "periodSeconds": 10, "successThreshold": 1, "failureThreshold": 3},
         "volumeMounts": [{"name": "scratch", "mountPath": "/scratch"}],
         "terminationMessagePath": "/dev/termination-log", "terminationMessagePolicy": "File",
+        "securityContext": restricted_context(),
+    })
+}
+
+/// The `securityContext` with which a container meets the restricted Pod Security Standard.
+pub(crate) fn restricted_context() -> Value {
+    json!({
+        "runAsNonRoot": true, "allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]},
+        "seccompProfile": {"type": "RuntimeDefault"},
     })
 }
 

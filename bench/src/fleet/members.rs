@@ -45,9 +45,9 @@ pub(super) struct RunningMember {
 impl Collections {
     pub(super) async fn read(endpoint: &Endpoint, shape: FleetShape) -> Result<Self, RunError> {
         let client = endpoint.writing_client();
-        let (rv, objects) = endpoint.list_own(&client, &ResourceKind::Pods.collection("")).await?;
-        let pods = objects.iter().map(|pod| (pod.key.clone(), Pod::from(pod.clone()))).collect();
-        let writer = Writer::new(client.clone(), endpoint.expect(ResourceKind::Pods, rv, objects));
+        let own = endpoint.list_own(ResourceKind::Pods, None).await?;
+        let pods = own.objects.iter().map(|pod| (pod.key.clone(), Pod::from(pod.clone()))).collect();
+        let writer = endpoint.writer_of(own);
         let services = endpoint.writer(ResourceKind::Services).await?;
         let common = Box::pin(KubeletInformers::read(endpoint, writer, services)).await?;
         let namespaces = (0..shape.namespaces).map(|number| ObjectKey::new("", &fill::namespace(number)));

@@ -1,4 +1,4 @@
-//! Creates the objects of a fleet. Existing ones are left unchanged.
+//! Creates the objects of a fleet. Existing ones are left unchanged, unless they are half-made.
 
 use std::collections::BTreeSet;
 
@@ -9,9 +9,9 @@ use weir_core::ObjectKey;
 use super::layout::{FleetShape, MOUNTED_KINDS, Member, ROOT_CA};
 use super::roles;
 use crate::client::LoadClient;
-use crate::collection::ResourceKind;
-use crate::fill::clean::labelled;
-use crate::fill::{self, FillSettings, MANAGER, NODE_BYTES, ObjectBodies, creation};
+use crate::collection::{MANAGER, ResourceKind};
+use crate::fill::clean::labelled_where;
+use crate::fill::{self, FillSettings, NODE_BYTES, ObjectBodies, creation, restricted_context};
 use crate::resources::{LEASES, NODE_LEASE_NAMESPACE, SLICES};
 use crate::run::{Endpoint, RunError};
 use crate::writer::{Clock, micro_time};
@@ -34,13 +34,11 @@ struct Setup<'a> {
 pub(super) async fn create_missing(endpoint: &Endpoint, shape: FleetShape) -> Result<(), RunError> {
     let setup = Setup { endpoint, client: endpoint.writing_client(), shape };
     // The roles come first, because a user is most likely to lack the permission for them.
-    let applied = roles::apply_roles(&setup.client, shape).await;
-    applied.map_err(|source| fill::request_error("create the fleet's roles", source))?;
+    Box::pin(roles::apply_roles(&setup.client, shape)).await?;
     for number in 0..shape.namespaces {
         fill::create_namespace(&setup.client, ResourceKind::Pods, &fill::namespace(number)).await?;
     }
-    let applied = roles::apply_accounts(&setup.client, shape).await;
-    applied.map_err(|source| fill::request_error("create the fleet's accounts", source))?;
+    Box::pin(roles::apply_accounts(&setup.client, shape)).await?;
     Box::pin(setup.create_nodes()).await?;
     Box::pin(setup.create_services()).await?;
     Box::pin(setup.create_mounts()).await?;
@@ -98,7 +96,7 @@ impl Setup<'_> {
 
     async fn create_pods(&self) -> Result<(), RunError> {
         let shape = self.shape;
-        let earlier = self.existing(&ResourceKind::Pods.collection("")).await?.len();
+        let earlier = self.existing(&ResourceKind::Pods.collection(""), "").await?.len();
         if earlier != shape.nodes * shape.pods_per_node + shape.members().count() {
             self.endpoint.target.meter.note(if earlier == 0 {
                 "the fleet's objects are new, so the cost includes any controller's work on them; a second run does not, and \
@@ -122,8 +120,8 @@ impl Setup<'_> {
         .await
     }
 
-    async fn existing(&self, collection: &str) -> Result<BTreeSet<ObjectKey>, RunError> {
-        Ok(labelled(self.endpoint, &self.client, collection).await?.into_iter().collect())
+    async fn existing(&self, collection: &str, fields: &str) -> Result<BTreeSet<ObjectKey>, RunError> {
+        Ok(labelled_where(self.endpoint, &self.client, collection, fields).await?.into_iter().collect())
     }
 
     /// Creates the missing objects as a fill does. Each key comes with the input for its `bodies`.
@@ -133,7 +131,8 @@ impl Setup<'_> {
         keys: impl Iterator<Item = (ObjectKey, T)>,
         bodies: impl Fn(&ObjectKey, T) -> ObjectBodies,
     ) -> Result<(), RunError> {
-        let existing = self.existing(&kind.collection("")).await?;
+        let complete = if kind == ResourceKind::Pods { "status.phase!=Pending" } else { "" };
+        let existing = self.existing(&kind.collection(""), complete).await?;
         let creations = stream::iter(keys.filter(|(key, _)| !existing.contains(key))).map(|(key, input)| {
             let bodies = bodies(&key, input);
             async move { fill::create_from(&self.client, kind, &key, bodies).await.map(drop) }
@@ -148,13 +147,12 @@ impl Setup<'_> {
         keys: impl Iterator<Item = (ObjectKey, T)>,
         object: impl Fn(&ObjectKey, T) -> Value,
     ) -> Result<(), RunError> {
-        let existing = self.existing(&collection("")).await?;
+        let existing = self.existing(&collection(""), "").await?;
         let creations = stream::iter(keys.filter(|(key, _)| !existing.contains(key))).map(|(key, input)| {
             let request = creation(collection(key.namespace()), key.name(), object(&key, input));
-            async move { fill::create(&self.client, &request).await.map(drop) }
+            async move { fill::create_own(&self.client, &request, key.name()).await.map(drop) }
         });
-        let created = creations.buffer_unordered(CONCURRENCY).try_collect().await;
-        created.map_err(|source| fill::request_error("create an object", source))
+        creations.buffer_unordered(CONCURRENCY).try_collect().await
     }
 }
 
@@ -211,6 +209,6 @@ fn member_pod(member: Member) -> Value {
     json!({"spec": {
         "nodeName": fill::node(member.node), "tolerations": [{"operator": "Exists"}],
         "serviceAccountName": member.program.account(), "automountServiceAccountToken": false,
-        "containers": [{"name": "main", "image": "registry.example.com/main:1"}],
+        "containers": [{"name": "main", "image": "registry.example.com/main:1", "securityContext": restricted_context()}],
     }})
 }

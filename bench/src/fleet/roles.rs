@@ -7,9 +7,10 @@ use serde_json::{Value, json};
 use weir_core::ObjectKey;
 
 use super::layout::{FleetShape, Program};
-use crate::client::{ApiRequest, LoadClient, RequestError};
-use crate::fill::{self, CreateOutcome, creation};
+use crate::client::{ApiRequest, LoadClient};
+use crate::fill::{self, creation};
 use crate::resources::{BINDINGS, CLUSTER_BINDINGS, CLUSTER_ROLES, NODE_LEASE_NAMESPACE, Resource};
+use crate::run::RunError;
 
 const READER_ROLE: &str = "weir-bench-reader";
 const NODES_ROLE: &str = "weir-bench-nodes";
@@ -19,7 +20,7 @@ const LEASES_ROLE: &str = "weir-bench-leases";
 const PODS_ROLE: &str = "weir-bench-pods";
 const READ: &[&str] = &["get", "list", "watch"];
 
-pub(super) async fn apply_roles(client: &LoadClient, shape: FleetShape) -> Result<(), RequestError> {
+pub(super) async fn apply_roles(client: &LoadClient, shape: FleetShape) -> Result<(), RunError> {
     let reader = [
         rule(READ, "", &["pods", "nodes", "services", "namespaces"]),
         rule(READ, "discovery.k8s.io", &["endpointslices"]),
@@ -47,11 +48,12 @@ pub(super) async fn apply_roles(client: &LoadClient, shape: FleetShape) -> Resul
 }
 
 /// The namespaces must exist.
-pub(super) async fn apply_accounts(client: &LoadClient, shape: FleetShape) -> Result<(), RequestError> {
+pub(super) async fn apply_accounts(client: &LoadClient, shape: FleetShape) -> Result<(), RunError> {
     let all: Vec<_> = shape.programs().collect();
     let accounts = format!("/api/v1/namespaces/{}/serviceaccounts", fill::namespace(0));
     for program in &all {
-        fill::create(client, &creation(accounts.clone(), &program.account(), json!({}))).await?;
+        let name = program.account();
+        fill::create_own(client, &creation(accounts.clone(), &name, json!({})), &name).await?;
     }
     for (role, programs) in [(READER_ROLE, &all[..]), (NODES_ROLE, &[Program::Kubelet])] {
         apply(client, CLUSTER_BINDINGS, &ObjectKey::new("", role), binding(role, programs)).await?;
@@ -83,12 +85,12 @@ async fn apply(
     resource: Resource,
     key: &ObjectKey,
     object: Value,
-) -> Result<(), RequestError> {
+) -> Result<(), RunError> {
     let patch = ApiRequest::patch(resource.object(key), object.to_string());
-    if fill::create(client, &creation(resource.collection(key.namespace()), key.name(), object)).await?
-        == CreateOutcome::Existed
-    {
-        fill::send_with_retries(client, &patch).await?;
+    let request = creation(resource.collection(key.namespace()), key.name(), object);
+    if fill::create_own(client, &request, key.name()).await?.is_some() {
+        let patched = fill::send_with_retries(client, &patch).await;
+        patched.map_err(|source| fill::request_error("change the fleet's roles", source))?;
     }
     Ok(())
 }

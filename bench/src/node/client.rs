@@ -71,7 +71,7 @@ impl NodeClient {
             _ => {}
         }
         let mut stats = self.supervisor.stats.lock();
-        stats.sources.record(&response.answered_by);
+        stats.sources.record_consistent_get(&response.answered_by);
         stats.checked += 1;
         Ok(Outcome::answered(since, body.len() as u64, wire_bytes))
     }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use http::StatusCode;
 use weir_core::ObjectKey;
 
-use crate::check::ExpectedState;
 use crate::client::{ApiRequest, LoadClient};
 use crate::collection::{ResourceKind, Scope, quote, with_query};
 use crate::resources::{POD_CERTIFICATE_REQUESTS, SERVICE_CIDRS, SLICES};
@@ -79,13 +78,12 @@ impl AgentInformers {
     /// Reads the expected state. A list of all namespaces must have these `namespaces`.
     pub(crate) async fn read(endpoint: &Endpoint, namespaces: Vec<ObjectKey>) -> Result<Self, RunError> {
         let client = endpoint.writing_client();
-        let (rv, slices) = endpoint.list_own(&client, &SLICES.collection("")).await?;
         // Slices are named like their Services.
-        let slices = ExpectedState::new(ResourceKind::Services, rv, slices);
+        let slices = endpoint.list_own(ResourceKind::Services, Some(SLICES)).await?;
         let cidrs = FixedCollection { path: SERVICE_CIDRS.collection("") + "?", keys: Vec::new() };
         Ok(Self {
             service_cidrs: is_served(&client, &cidrs.path).await?.then(|| Arc::new(cidrs)),
-            slices: Writer::in_resource(client, slices, Some(SLICES)),
+            slices: endpoint.writer_of(slices),
             namespaces: Arc::new(FixedCollection {
                 path: "/api/v1/namespaces?".to_owned(),
                 keys: namespaces,
@@ -140,12 +138,11 @@ fn certificate_requests(node: &str) -> String {
 }
 
 async fn classes(endpoint: &Endpoint) -> Result<Vec<Writer>, RunError> {
-    let client = endpoint.writing_client();
     let mut writers = Vec::new();
     for kind in [ResourceKind::CsiDrivers, ResourceKind::RuntimeClasses] {
-        match endpoint.expected_state_or_empty(&client, kind).await {
+        match endpoint.list_own(kind, None).await {
             Err(RunError::Request { source, .. }) if source.status() == Some(StatusCode::NOT_FOUND) => {}
-            expected => writers.push(Writer::new(client.clone(), expected?)),
+            own => writers.push(endpoint.writer_of(own?)),
         }
     }
     Ok(writers)

@@ -69,7 +69,7 @@ impl Sender {
         let http = request.http(&name, self.accept);
         let known = self.newest.lock().get(&http.path).copied().unwrap_or_default();
         let Received { list, outcome } =
-            match timeout(TIMEOUT, self.receive(client, &http, &request.verb, since)).await {
+            match timeout(TIMEOUT, self.receive(client, &http, request, since)).await {
                 Ok(Ok(received)) => received,
                 Ok(Err(error)) => return error.into_failure(&self.endpoint, &http.path).map(Outcome::Failed),
                 Err(_) => return Ok(Outcome::Failed(RequestError::Late(TIMEOUT))),
@@ -87,15 +87,18 @@ impl Sender {
         &self,
         client: &LoadClient,
         http: &ApiRequest,
-        verb: &Verb,
+        request: &ProfileRequest,
         since: Instant,
     ) -> Result<Received, ReadError> {
         let on_retry = |error: &RequestError| self.attempts.lock().record_retry(error);
         let response = client.send_patiently(http, self.retries, on_retry).await?;
-        if http.body.is_none() {
-            self.attempts.lock().sources.record(&response.answered_by);
-        } else {
-            self.attempts.lock().sources.writes += 1;
+        let verb = &request.verb;
+        match verb {
+            _ if request.is_write() => self.attempts.lock().sources.writes += 1,
+            Verb::Get if !request.is_stale => {
+                self.attempts.lock().sources.record_consistent_get(&response.answered_by);
+            }
+            _ => self.attempts.lock().sources.record(&response.answered_by),
         }
         if let Verb::WatchList = verb {
             return initial_events(response.body, since).await;

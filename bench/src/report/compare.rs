@@ -1,5 +1,5 @@
 //! A/B comparison of two endpoints. Each round measures both back to back and yields one ratio. The median
-//! ratio is the result; the lowest and highest show whether it is significant.
+//! ratio is the result; the number of rounds that agree with it shows whether it is significant.
 
 use serde::Serialize;
 
@@ -14,7 +14,7 @@ pub struct Comparison {
     pub(crate) a: String,
     /// The endpoint in the denominator.
     pub(crate) b: String,
-    /// Whether either endpoint missed the planned rate in any round.
+    /// Whether either endpoint missed the planned rate in any round, or had a request that failed for good.
     pub(crate) void: bool,
     /// The ratios.
     pub ratios: Vec<Ratio>,
@@ -35,15 +35,22 @@ pub struct Ratio {
     pub(crate) lowest: f64,
     /// The highest ratio.
     pub(crate) highest: f64,
+    /// The number of rounds.
+    pub(crate) rounds: usize,
+    /// The rounds whose ratio is on the same side of 1 as the median.
+    pub(crate) agreeing: usize,
 }
 
 /// Extracts a metric from a row; `None` if it was not measured.
 type Metric = fn(&Row) -> Option<f64>;
 
+pub(super) const MEDIAN_WAIT: &str = "p50 ms";
+pub(super) const TAIL_WAIT: &str = "p99 ms";
+
 const METRICS: [(&str, Metric); 7] = [
     // The latency of a row without responses is zero.
-    ("p50 ms", |row| (row.latency.p50 > 0.0).then_some(row.latency.p50)),
-    ("p99 ms", |row| (row.latency.p99 > 0.0).then_some(row.latency.p99)),
+    (MEDIAN_WAIT, |row| (row.latency.p50 > 0.0).then_some(row.latency.p50)),
+    (TAIL_WAIT, |row| (row.latency.p99 > 0.0).then_some(row.latency.p99)),
     ("CPU ms each", |row| row.cpu_each().filter(|_| row.has_measurable_cpu())),
     ("MB per CPU s", |row| row.has_measurable_cpu().then(|| row.bytes as f64 / 1e6 / row.cpu_seconds())),
     ("RSS MB", |row| (row.rss_bytes() > 0).then(|| row.rss_bytes() as f64 / 1e6)),
@@ -60,7 +67,7 @@ impl Comparison {
             what: a.what.clone(),
             a: a.endpoint.clone(),
             b: b.endpoint.clone(),
-            void: pairs.iter().any(|(a, b)| a.void || b.void),
+            void: pairs.iter().any(|(a, b)| !a.is_valid() || !b.is_valid()),
             ratios: ratios.filter(Ratio::is_measurable).collect(),
         })
     }
@@ -79,13 +86,16 @@ impl Ratio {
             return None;
         }
         let ratios: Vec<_> = values.iter().map(|(a, b)| a / b).collect();
+        let middle = median(ratios.clone());
         Some(Self {
             figure: name,
             a: median(values.iter().map(|(a, _)| *a).collect()),
             b: median(values.iter().map(|(_, b)| *b).collect()),
             lowest: ratios.iter().copied().fold(f64::INFINITY, f64::min),
             highest: ratios.iter().copied().fold(0.0, f64::max),
-            median: median(ratios),
+            median: middle,
+            rounds: ratios.len(),
+            agreeing: ratios.iter().filter(|ratio| (**ratio - 1.0) * (middle - 1.0) > 0.0).count(),
         })
     }
 }

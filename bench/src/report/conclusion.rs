@@ -1,16 +1,34 @@
-//! The last paragraph of a comparison: the apiserver's cost at one endpoint as a share of its cost at the other.
+//! The paragraph on the cost in a comparison: the apiserver's at one endpoint as a share of that at the other, and weir's own.
 //! It claims no difference that the table of the verdicts does not show.
 
 use super::subject::Subject;
-use super::summary::{
-    A_IS_HIGHER, A_IS_LOWER, DECISIVE_ROUNDS, NO_DIFFERENCE, most_rounds, of_endpoint, verdicts,
-};
+use super::summary::of_endpoint;
+use super::verdict::{DECISIVE_ROUNDS, Verdict, most_rounds, verdicts};
 use super::{Figure, Report};
 
 const NOT_MEASURABLE: &str = "is too small to measure on at least one side, and gets no ratio; use more load";
 
-/// There is no conclusion if a cost is unknown, or if an endpoint did not get its whole load.
 pub(super) fn conclusion(report: &Report, a: &Subject, b: &Subject) -> Option<String> {
+    let own = [(a, 'a'), (b, 'b')].map(|(subject, side)| weirs_cost(report, subject, side));
+    let sentences: Vec<_> = [apiservers_cost(report, a, b)].into_iter().chain(own).flatten().collect();
+    (!sentences.is_empty()).then(|| sentences.join(" "))
+}
+
+/// weir's CPU time, or the way to measure it. `None` unless the endpoint is a weir.
+fn weirs_cost(report: &Report, subject: &Subject, side: char) -> Option<String> {
+    let rounds = of_endpoint(&report.rows, &subject.name).filter(|_| subject.through_weir)?;
+    let name = &subject.name;
+    Some(match rounds.process_cpu() {
+        Some(seconds) => format!("weir itself ({name}) used {seconds:.2} s of CPU time."),
+        None => format!(
+            "weir's own CPU time ({name}) is not counted: pass --pid {side}:PID for each of its processes on this \
+             machine, or read process_cpu_seconds_total at their admin ports."
+        ),
+    })
+}
+
+/// `None` if a cost is unknown, or if an endpoint did not get its whole load.
+fn apiservers_cost(report: &Report, a: &Subject, b: &Subject) -> Option<String> {
     let at_a = of_endpoint(&report.rows, &a.name)?;
     let at_b = of_endpoint(&report.rows, &b.name)?;
     if !at_a.has_same_load(&at_b) {
@@ -40,7 +58,7 @@ pub(super) fn conclusion(report: &Report, a: &Subject, b: &Subject) -> Option<St
         };
         match objection {
             Some(objection) => sentences.push(format!("{subject} {objection}.")),
-            None => shares.push(format!("{:.0} % of the {unit}", 100.0 * judged.sum(figure)? / whole)),
+            None => shares.push(share(figure, unit, judged.sum(figure)?, whole)),
         }
     }
     if !shares.is_empty() {
@@ -51,22 +69,37 @@ pub(super) fn conclusion(report: &Report, a: &Subject, b: &Subject) -> Option<St
     }
     if !has_verdicts {
         sentences
-            .push(format!("This is no verdict; --rounds {DECISIVE_ROUNDS} tells a difference from noise."));
+            .push(format!("This is inconclusive; --rounds {DECISIVE_ROUNDS} tells a difference from noise."));
     }
     Some(sentences.join(" "))
+}
+
+/// A share of CPU time comes with its seconds, which weir's own can be set against.
+fn share(figure: &str, unit: &str, part: f64, whole: f64) -> String {
+    let share = format!("{:.0} % of the {unit}", 100.0 * part / whole);
+    if figure != Figure::SERVER_CPU {
+        return share;
+    }
+    format!("{share} ({:.2} s {})", (whole - part).abs(), if part <= whole { "less" } else { "more" })
 }
 
 /// The reason why the verdicts do not bear out the sums of a figure. It continues a sentence that names the figure.
 fn objection_of_verdicts(report: &Report, figure: &str, is_a_lower: bool) -> Option<&'static str> {
     let verdicts = verdicts(report);
     let has =
-        |verdict: &str| verdicts.iter().any(|judged| judged.figure == figure && judged.verdict == verdict);
-    let [agreeing, opposing] = if is_a_lower { [A_IS_LOWER, A_IS_HIGHER] } else { [A_IS_HIGHER, A_IS_LOWER] };
+        |verdict: Verdict| verdicts.iter().any(|judged| judged.figure == figure && judged.verdict == verdict);
+    let [agreeing, opposing] = if is_a_lower {
+        [Verdict::AIsLower, Verdict::AIsHigher]
+    } else {
+        [Verdict::AIsHigher, Verdict::AIsLower]
+    };
     if has(opposing) {
         Some("depends on the scenario; see the verdicts")
     } else if has(agreeing) {
         None
-    } else if has(NO_DIFFERENCE) {
+    } else if has(Verdict::Inconclusive) {
+        Some("is inconclusive, since the rounds disagree; use more --rounds")
+    } else if has(Verdict::NoDifference) {
         Some("shows no difference between the endpoints")
     } else {
         Some(NOT_MEASURABLE)
@@ -105,15 +138,17 @@ mod tests {
         }
         let subject =
             |name: &str| Subject { name: name.to_owned(), through_weir: name == weir, ..Subject::default() };
-        conclusion(&report, &subject("A"), &subject("B")).unwrap()
+        apiservers_cost(&report, &subject("A"), &subject("B")).unwrap()
     }
 
     #[test]
     fn a_share_is_given_only_for_a_difference_that_the_verdicts_show() {
         for (weir, scenarios, expected) in [
-            ("A", vec![[0.3, 1.1].repeat(4)], "CPU time shows no difference"),
-            ("A", vec![vec![0.5; 8]], " 50 % of the CPU time that it cost directly."),
-            ("B", vec![vec![4.0; 8]], " 25 % of the CPU time that it cost directly."),
+            ("A", vec![[0.3, 1.1].repeat(4)], "CPU time is inconclusive"),
+            ("A", vec![[0.9, 1.1].repeat(4)], "CPU time shows no difference"),
+            ("A", vec![vec![0.5; 8]], " 50 % of the CPU time (4.00 s less) that it cost directly."),
+            ("B", vec![vec![4.0; 8]], " 25 % of the CPU time (24.00 s less) that it cost directly."),
+            ("A", vec![vec![2.0; 8]], " 200 % of the CPU time (8.00 s more)"),
             ("A", vec![vec![0.01; 8]], " 1 % of the CPU time"),
             ("A", vec![vec![0.001; 8]], "CPU time is too small to measure"),
             ("A", vec![vec![0.1; 8], vec![1.5; 8]], "CPU time depends on the scenario"),
@@ -126,8 +161,8 @@ mod tests {
     }
 
     #[test]
-    fn a_share_from_a_few_rounds_is_no_verdict() {
+    fn a_share_from_a_few_rounds_is_inconclusive() {
         let text = conclude("A", &[vec![0.5; 3]]);
-        assert!(text.contains("50 % of the CPU time") && text.contains("no verdict"), "{text}");
+        assert!(text.contains("50 % of the CPU time") && text.contains("inconclusive"), "{text}");
     }
 }

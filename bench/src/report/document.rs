@@ -5,10 +5,12 @@ use serde::Serialize;
 use super::Report;
 use super::advice::invalidity;
 use super::conclusion::conclusion;
+use super::opening::{checks, quicker_sides};
 use super::require::{Finding, Requirement};
 use super::subject::Subject;
-use super::summary::{Verdict, answer, cost_cells, most_rounds, verdict_cells, verdicts};
+use super::summary::{answer, cost_cells, verdict_cells};
 use super::table::{aligned, table_of_sides};
+use super::verdict::{Judged, most_rounds, verdicts};
 
 /// Everything that `weir bench` prints and writes.
 #[derive(Debug, Serialize)]
@@ -17,7 +19,7 @@ pub struct Document<'a> {
     pub(super) report: &'a Report,
     pub(super) error: Option<String>,
     endpoints: Vec<Subject>,
-    verdicts: Vec<Verdict>,
+    verdicts: Vec<Judged>,
     requirements: Vec<Finding>,
 }
 
@@ -38,21 +40,35 @@ impl<'a> Document<'a> {
         }
     }
 
-    /// The tables and notes for a terminal, with the answer last.
+    /// The result, followed by the tables and notes, for a terminal.
     pub fn text(&self) -> String {
         let costs = cost_cells(&self.report.rows);
         // The ratios of a single round would only repeat the table of the costs.
         let has_ratios = !self.verdicts.is_empty() && (costs.is_empty() || most_rounds(self.report) > 1);
         let ratios = if has_ratios { verdict_cells(self.report) } else { Vec::new() };
-        let notes: String = self.notes().into_iter().map(|note| note + "\n").collect();
+        let lines =
+            |paragraphs: Vec<String>| paragraphs.into_iter().map(|text| text + "\n").collect::<String>();
         let parts = [
+            lines(self.result()),
+            lines(self.answers()),
             table_of_sides(&self.report.rows),
             aligned(&ratios),
             aligned(&costs),
-            notes,
-            self.answers().join("\n"),
+            lines(self.notes()),
         ];
-        parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n")
+        let parts: Vec<_> = parts.into_iter().filter(|part| !part.is_empty()).collect();
+        parts.join("\n").trim_end().to_owned()
+    }
+
+    /// The paragraphs with which the report opens. A run that has ended early has no winner.
+    pub(super) fn result(&self) -> Vec<String> {
+        if let Some(error) = &self.error {
+            return vec![format!("The run ended early: {error}")];
+        }
+        let mut paragraphs = quicker_sides(self.report, &self.endpoints);
+        paragraphs.push(checks(&self.report.rows, &self.endpoints));
+        paragraphs.extend(self.comparison());
+        paragraphs
     }
 
     /// A sentence for each row that misses a requirement.
@@ -68,12 +84,12 @@ impl<'a> Document<'a> {
         invalidity(&self.report.rows)
     }
 
-    /// A paragraph for each endpoint, and one that compares them.
+    /// A paragraph for each endpoint.
     pub(super) fn answers(&self) -> Vec<String> {
         let paragraph = |subject: &Subject| {
             Some(format!("{}, {}", self.title(&subject.name), answer(&self.report.rows, &subject.name)?))
         };
-        self.endpoints.iter().filter_map(paragraph).chain(self.comparison()).collect()
+        self.endpoints.iter().filter_map(paragraph).collect()
     }
 
     fn comparison(&self) -> Option<String> {
@@ -123,9 +139,11 @@ impl<'a> Document<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::latency::Percentiles;
     use crate::report::compare::Comparison;
     use crate::report::{Failure, Figure, Row};
     use crate::schedule::AchievedFraction;
+    use crate::servers::{ServerPid, Usage};
 
     /// One round in which the apiserver has a quarter of the cost at A that it has at B.
     fn report(idle_cpu: f64) -> Report {
@@ -140,6 +158,7 @@ mod tests {
             ];
             Row {
                 what: "<start>".to_owned(),
+                latency: Percentiles { p50: cpu, p99: cpu, ..Percentiles::default() },
                 figures: figures.map(|(what, value)| Figure { what, value }).into(),
                 ..Row::empty(endpoint, AchievedFraction(1.0))
             }
@@ -158,18 +177,49 @@ mod tests {
     }
 
     #[test]
-    fn one_round_ends_with_the_ratio_of_the_costs() {
+    fn a_report_opens_with_the_quicker_side_the_checks_and_the_costs() {
         let text = document(&report(1.0)).text();
-        let last: Vec<_> = text.lines().rev().take(3).collect();
+        let beginnings = [
+            "<start>: A (weir) was 4.0 times as quick as B, which is inconclusive",
+            "0 responses and events were checked",
+            "Through weir, the load cost the apiserver 25 % of the CPU time (3.00 s less) and 25 %",
+            "",
+            "Through weir (A)",
+            "Directly (B)",
+        ];
+        for (line, beginning) in text.lines().zip(beginnings) {
+            assert!(line.starts_with(beginning), "no {beginning:?} in\n{text}");
+        }
         assert!(
-            last[0].starts_with("Through weir, the load cost the apiserver 25 % of the CPU time and 25 %"),
+            text.contains("retried 7 requests, for example after \"429 Too Many Requests\".\n"),
             "{text}"
         );
+    }
+
+    #[test]
+    fn a_run_that_has_ended_early_has_no_winner() {
+        let report = report(1.0);
+        let text = Document { error: Some("INCORRECT RESPONSE".to_owned()), ..document(&report) }.text();
+        assert!(text.starts_with("The run ended early: INCORRECT RESPONSE\n"), "{text}");
+        assert!(!text.contains("as quick") && !text.contains("% of the CPU time"), "{text}");
+    }
+
+    #[test]
+    fn weirs_own_cpu_time_is_shown_or_the_way_to_it_and_the_generators_is_named() {
+        let mut report = report(1.0);
+        let text = document(&report).text();
+        assert!(text.contains("pass --pid a:PID") && text.contains("| generator CPU s |"), "{text}");
+        let usage = |pid| Usage { pid: ServerPid(pid), name: String::new(), cpu_seconds: 0.25, rss_bytes: 1 };
+        report.rows[0].servers = vec![usage(1), usage(2)];
+        report.rows[1].servers = vec![usage(3)];
+        let costs = document(&report).comparison().unwrap();
         assert!(
-            last[1].ends_with(r#"retried 7 requests, for example after "429 Too Many Requests"."#),
-            "{text}"
+            costs.contains("3.00 s less") && costs.ends_with("weir itself (A) used 0.50 s of CPU time."),
+            "{costs}"
         );
-        assert!(last[2].starts_with("Through weir (A)") && !text.contains("too few rounds"), "{text}");
+        let json = serde_json::to_value(document(&report)).unwrap();
+        assert_eq!(json["rows"][0]["own_cpu_seconds"], 0.0);
+        assert_eq!(json["verdicts"][0]["verdict"], "inconclusive");
     }
 
     #[test]
@@ -180,6 +230,11 @@ mod tests {
             (Figure::MIRRORED, 600.0, "Mirrors served 600 of 800 reads (75 %)."),
             (Figure::LISTED, 400.0, "200 of 800 reads (25 %). Another 400 were watches whose initial events"),
             ("of them for freshness", 20.0, "is \"freshness\" (20 of 200)."),
+            (
+                Figure::CONSISTENT_GETS,
+                18.0,
+                "is consistent gets, which are quicker at the apiserver (18 of 200).",
+            ),
             ("of them for lone request", 180.0, "is \"lone request\" (180 of 200)."),
         ] {
             report.rows[0].figures.push(Figure { what, value });
@@ -193,7 +248,12 @@ mod tests {
         assert!(document(&report(9.0)).text().contains("CPU time is too small to measure"));
         let mut partial = report(1.0);
         partial.rows[0].set_achieved(AchievedFraction(0.5));
-        assert_eq!(document(&partial).comparison(), None);
+        let mut stalled = report(1.0);
+        stalled.rows[0].void = true;
+        for void in [partial, stalled] {
+            let costs = document(&void).comparison().unwrap();
+            assert!(!costs.contains("apiserver"), "{costs}");
+        }
     }
 
     #[test]
@@ -222,11 +282,11 @@ mod tests {
     }
 
     #[test]
-    fn the_page_opens_with_bars_of_the_cost() {
+    fn the_page_opens_with_the_result_and_bars_of_the_cost() {
         let page = document(&report(1.0)).html();
-        let (opening, _) = page.split_once(r#"<p class="answer">"#).unwrap();
+        assert!(page.contains(r#"</h1><p class="answer">&lt;start&gt;: A (weir) was 4.0 times"#), "{page}");
+        let (opening, _) = page.split_once("<table>").unwrap();
         let widths = opening.split(r#"<rect width=""#).skip(1).map(|rest| rest.split('"').next().unwrap());
         assert_eq!(widths.collect::<Vec<_>>(), ["110.0", "440.0", "110.0", "440.0"]);
-        assert!(opening.contains("&lt;start&gt;") && !page.contains("too few rounds"), "{page}");
     }
 }

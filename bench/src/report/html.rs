@@ -36,7 +36,7 @@ pub fn html(report: &Report) -> String {
 }
 
 impl Document<'_> {
-    /// A self-contained page, which opens with a chart of the apiserver's cost and with the answer.
+    /// A self-contained page, which opens with the result and with a chart of the apiserver's cost.
     pub fn html(&self) -> String {
         page(self)
     }
@@ -46,13 +46,11 @@ fn page(document: &Document<'_>) -> String {
     let report = document.report;
     let Report { version, began, processors, command, rows, comparisons } = report;
     let mut page = HEAD.to_owned();
-    page += &paragraphs(
-        "answer invalid",
-        document.error.iter().map(|error| format!("The run ended early: {error}")),
-    );
-    page += &cost_charts(document);
-    page += &paragraphs("answer", document.answers());
+    page +=
+        &paragraphs(if document.error.is_some() { "answer invalid" } else { "answer" }, document.result());
     page += &paragraphs("invalid", document.misses());
+    page += &cost_charts(document);
+    page += &paragraphs("side", document.answers());
     let costs = cost_cells(rows);
     if !costs.is_empty() {
         page += &table(&costs, |index| costs[index + 1][0].ends_with("VOID"));
@@ -69,7 +67,7 @@ fn page(document: &Document<'_>) -> String {
     }
     page += "<h2>Measurements</h2>";
     let merged: Vec<_> = sides(rows).iter().map(|rounds| merge(rounds)).collect();
-    page += &table(&row_cells(&merged), |index| is_invalid(&merged[index]));
+    page += &table(&row_cells(&merged), |index| !merged[index].is_valid());
     for section in sections(rows) {
         page += &section.render();
     }
@@ -133,21 +131,20 @@ fn date(seconds: u64) -> String {
     time.map_or_else(|| "Unknown date".to_owned(), |time| time.strftime("%Y-%m-%d %H:%M:%S UTC").to_string())
 }
 
-fn is_invalid(row: &Row) -> bool {
-    row.void || row.given_up() > 0
-}
-
 /// Renders a table whose first line is the header. `is_marked` gets the index of each further line.
 fn table(lines: &[Vec<String>], is_marked: impl Fn(usize) -> bool) -> String {
     let Some((header, body)) = lines.split_first() else { return String::new() };
-    let cells = |tag: &str, line: &[String]| {
-        line.iter().map(|cell| format!("<{tag}>{}</{tag}>", escape(cell))).collect::<Vec<_>>().concat()
-    };
-    let mut text = format!(r#"<div class="table"><table><thead><tr>{}</tr></thead>"#, cells("th", header));
+    let names: Vec<_> = header.iter().map(|name| escape(name)).collect();
+    let mut text = format!("<table><thead><tr><th>{}</th></tr></thead>", names.join("</th><th>"));
     for (index, line) in body.iter().enumerate() {
-        let _ = write!(text, "<tr{}>{}</tr>", mark(is_marked(index)), cells("td", line));
+        let _ = write!(text, "<tr{}>", mark(is_marked(index)));
+        for (name, cell) in names.iter().zip(line) {
+            // On a narrow screen, each cell shows the name of its column.
+            let _ = write!(text, r#"<td data-column="{name}">{}</td>"#, escape(cell));
+        }
+        text += "</tr>";
     }
-    text + "</table></div>"
+    text + "</table>"
 }
 
 fn mark(is_marked: bool) -> &'static str {
@@ -181,7 +178,7 @@ impl Section<'_> {
         let _ = write!(text, r#"<div class="plots">{}</div><ul class="notes">"#, plots.concat());
         for row in &self.rows {
             for note in notes(row).into_iter().chain(processes(row)) {
-                let _ = write!(text, "<li{}>{}</li>", mark(is_invalid(row)), escape(&note));
+                let _ = write!(text, "<li{}>{}</li>", mark(!row.is_valid()), escape(&note));
             }
         }
         text + "</ul></section>"
@@ -285,7 +282,11 @@ mod tests {
         for loading in ["http:", "https:", "src=", "href=", "<script"] {
             assert!(!page.contains(loading), "{loading}");
         }
-        for part in [r#"<tr class="invalid"><td>a&lt;b&gt;</td>"#, "VOID", "2026-12-26 11:30:00 UTC"] {
+        for part in [
+            r#"<tr class="invalid"><td data-column="endpoint">a&lt;b&gt;</td>"#,
+            "VOID",
+            "2026-12-26 11:30:00 UTC",
+        ] {
             assert!(page.contains(part), "{part}: {page}");
         }
     }

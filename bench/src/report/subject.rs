@@ -16,6 +16,8 @@ pub(crate) struct Subject {
     pub(crate) clients: Option<String>,
     /// The objects that the load reads, by resource.
     pub(crate) objects: BTreeMap<String, usize>,
+    /// The name of the server that the expected state has come from. A load profile has no expected state.
+    pub(crate) reference: Option<String>,
     pub(crate) notes: BTreeSet<String>,
 }
 

@@ -1,15 +1,9 @@
-//! The answer of a run: what the load cost the apiserver, how long its clients waited, and whether two endpoints differ.
+//! Sums up the rounds of a run: what the load cost the apiserver, and how long its clients waited.
 
-use serde::Serialize;
-
-use super::compare::{Comparison, Ratio, median};
+use super::compare::{Comparison, median};
 use super::table::{comparison_cells, milliseconds};
+use super::verdict::verdicts;
 use super::{Failure, Figure, MIN_CPU_SECONDS, Report, Row, TOO_SMALL};
-
-/// Rounds that must all agree before endpoints are said to differ. By chance, that happens once in 128 for each metric.
-pub const DECISIVE_ROUNDS: u32 = 8;
-/// The smallest median ratio that counts as a difference.
-const MIN_RATIO: f64 = 1.05;
 
 const COST_HEADERS: [&str; 10] = [
     "scenario",
@@ -24,44 +18,11 @@ const COST_HEADERS: [&str; 10] = [
     "wait p99 ms",
 ];
 
-/// Whether two endpoints differ in one metric.
-#[derive(Debug, Serialize)]
-pub(super) struct Verdict {
-    what: String,
-    pub(super) figure: &'static str,
-    pub(super) verdict: &'static str,
-}
-
-pub(super) const A_IS_HIGHER: &str = "A is higher";
-pub(super) const A_IS_LOWER: &str = "A is lower";
-pub(super) const NO_DIFFERENCE: &str = "no difference";
-const TOO_FEW_ROUNDS: &str = "too few rounds";
-
 /// Rows of one endpoint that are reported together.
 pub(super) struct Rounds<'a>(Vec<&'a Row>);
 
-/// One verdict for each ratio of the report.
-pub(super) fn verdicts(report: &Report) -> Vec<Verdict> {
-    let of_comparison = |comparison: &Comparison| -> Vec<_> {
-        let rounds = rounds(report, comparison);
-        let judged = |ratio: &Ratio| Verdict {
-            what: comparison.what.clone(),
-            figure: ratio.figure,
-            verdict: verdict(ratio, rounds),
-        };
-        comparison.ratios.iter().map(judged).collect()
-    };
-    report.comparisons.iter().flat_map(of_comparison).collect()
-}
-
-/// The number of rounds in which both endpoints have a row of the compared scenario.
-fn rounds(report: &Report, comparison: &Comparison) -> usize {
-    let [a, b] = compared_rounds(report, comparison);
-    a.0.len().min(b.0.len())
-}
-
 /// The rows of the compared scenario at A and at B.
-fn compared_rounds<'a>(report: &'a Report, comparison: &Comparison) -> [Rounds<'a>; 2] {
+pub(super) fn compared_rounds<'a>(report: &'a Report, comparison: &Comparison) -> [Rounds<'a>; 2] {
     [&comparison.a, &comparison.b].map(|endpoint| {
         let is_round = |row: &&Row| {
             row.endpoint == *endpoint && row.what.split(", lap ").next() == Some(&comparison.what)
@@ -70,21 +31,7 @@ fn compared_rounds<'a>(report: &'a Report, comparison: &Comparison) -> [Rounds<'
     })
 }
 
-/// The most rounds in which any scenario was compared.
-pub(super) fn most_rounds(report: &Report) -> usize {
-    report.comparisons.iter().map(|comparison| rounds(report, comparison)).max().unwrap_or_default()
-}
-
-fn verdict(ratio: &Ratio, rounds: usize) -> &'static str {
-    match ratio {
-        _ if rounds < DECISIVE_ROUNDS as usize => TOO_FEW_ROUNDS,
-        Ratio { lowest, median, .. } if *lowest > 1.0 && *median >= MIN_RATIO => A_IS_HIGHER,
-        Ratio { highest, median, .. } if *highest < 1.0 && *median <= 1.0 / MIN_RATIO => A_IS_LOWER,
-        _ => NO_DIFFERENCE,
-    }
-}
-
-/// The table of the ratios, with their verdicts if there were enough rounds for any.
+/// The table of the ratios, with their verdicts.
 pub(super) fn verdict_cells(report: &Report) -> Vec<Vec<String>> {
     let mut lines = comparison_cells(&report.comparisons);
     let ratios = report
@@ -97,11 +44,9 @@ pub(super) fn verdict_cells(report: &Report) -> Vec<Vec<String>> {
         }
     }
     let verdicts = verdicts(report);
-    if verdicts.iter().any(|judged| judged.verdict != TOO_FEW_ROUNDS) {
-        let column = std::iter::once("verdict").chain(verdicts.iter().map(|judged| judged.verdict));
-        for (line, cell) in lines.iter_mut().zip(column) {
-            line.push(cell.to_owned());
-        }
+    let column = std::iter::once("verdict").chain(verdicts.iter().map(|judged| judged.verdict.label()));
+    for (line, cell) in lines.iter_mut().zip(column) {
+        line.push(cell.to_owned());
     }
     lines
 }
@@ -126,7 +71,7 @@ pub(super) fn cost_cells(rows: &[Row]) -> Vec<Vec<String>> {
 /// The result of an endpoint over all its rows. The text continues a sentence that names the endpoint.
 pub(super) fn answer(rows: &[Row], endpoint: &str) -> Option<String> {
     let all = of_endpoint(rows, endpoint)?;
-    let slowest = all.0.iter().max_by(|a, b| a.latency.p99.total_cmp(&b.latency.p99))?;
+    let waits = waits(rows, endpoint)?;
     let cost = match (all.sum(Figure::SERVER_CPU), all.sum(Figure::SERVER_REQUESTS)) {
         (Some(_), Some(requests)) if all.is_cpu_within_noise() => {
             format!("the load cost the apiserver {requests:.0} requests, and CPU time that is {TOO_SMALL}")
@@ -147,11 +92,26 @@ pub(super) fn answer(rows: &[Row], endpoint: &str) -> Option<String> {
         valid if valid < most => format!(" Only {valid} of {most} measurements had their whole load."),
         _ => String::new(),
     };
-    Some(format!(
-        "{cost}.{mirrored} The longest wait at the 99th percentile was {} ms ({}).{retried}{failed}{incomplete}",
-        milliseconds(slowest.latency.p99),
-        slowest.what
-    ))
+    Some(format!("{cost}.{mirrored} {waits}{retried}{failed}{incomplete}"))
+}
+
+/// A sentence on the median wait of the endpoint's slowest scenario, and on its worst round.
+fn waits(rows: &[Row], endpoint: &str) -> Option<String> {
+    let mut scenarios = by_scenario(rows);
+    scenarios.retain(|rounds| rounds.first().endpoint == endpoint);
+    let slowest = scenarios.iter().max_by(|a, b| a.p50().total_cmp(&b.p50()))?;
+    let rounds = scenarios.iter().flat_map(|rounds| &rounds.0);
+    let worst = rounds.max_by(|a, b| a.latency.p99.total_cmp(&b.latency.p99))?;
+    let [median, tail] = [slowest.p50(), worst.latency.p99].map(milliseconds);
+    Some(if scenarios.len() == 1 {
+        format!("The median wait was {median} ms, and the longest at the 99th percentile was {tail} ms.")
+    } else {
+        format!(
+            "The longest median wait was {median} ms ({}), and the longest at the 99th percentile was {tail} ms ({}).",
+            slowest.first().what,
+            worst.what
+        )
+    })
 }
 
 /// The rounds of each scenario and endpoint.
@@ -192,9 +152,19 @@ impl Rounds<'_> {
         self.0.iter().any(|row| row.void)
     }
 
-    /// Whether both endpoints got their whole load in every round.
+    /// Whether the rows only break down those of another scenario.
+    pub(super) fn is_breakdown(&self) -> bool {
+        !self.0.iter().any(|row| row.has_own_window())
+    }
+
+    /// Whether both endpoints got and answered their whole load in every round.
     pub(super) fn has_same_load(&self, other: &Rounds<'_>) -> bool {
-        self.0.len() == other.0.len() && !self.0.iter().chain(&other.0).any(|row| row.held.is_void())
+        self.0.len() == other.0.len() && self.0.iter().chain(&other.0).all(|row| row.is_valid())
+    }
+
+    /// All CPU seconds of the endpoint's processes; `None` if none was monitored.
+    pub(super) fn process_cpu(&self) -> Option<f64> {
+        self.0.iter().flat_map(|row| &row.servers).map(|usage| usage.cpu_seconds).reduce(|a, b| a + b)
     }
 
     /// Whether the apiserver's CPU time is known, and too small to tell from an error of its clock or of the
@@ -220,9 +190,14 @@ impl Rounds<'_> {
         if listed > 0 {
             text += &format!(" Another {listed} were watches whose initial events came from the apiserver.");
         }
-        let causes = Figure::PASSED_FOR.map(|figure| (self.count(figure), Figure::pass_reason(figure)));
-        if let Some((count @ 1.., reason)) = causes.into_iter().max() {
-            text += &format!(" The main cause of passed reads is {reason:?} ({count} of {passed}).");
+        let gets = self.count(Figure::CONSISTENT_GETS);
+        let causes = Figure::PASSED_FOR.map(|figure| {
+            let told_apart = if figure == Figure::FOR_FRESHNESS { gets } else { 0 };
+            (self.count(figure).saturating_sub(told_apart), format!("{:?}", Figure::pass_reason(figure)))
+        });
+        let by_design = (gets, "consistent gets, which are quicker at the apiserver".to_owned());
+        if let Some((count @ 1.., cause)) = causes.into_iter().chain([by_design]).max() {
+            text += &format!(" The main cause of passed reads is {cause} ({count} of {passed}).");
         }
         text
     }
@@ -234,6 +209,10 @@ impl Rounds<'_> {
         let Some(frequent) = retried.max_by_key(|failure| failure.count) else { return String::new() };
         let cause = frequent.what.trim_end_matches(Failure::RETRIED).split(':').next().unwrap_or_default();
         format!(" Clients retried {count} requests, for example after {cause:?}.")
+    }
+
+    fn p50(&self) -> f64 {
+        median(self.0.iter().map(|row| row.latency.p50).collect())
     }
 
     fn p99(&self) -> f64 {
@@ -258,7 +237,7 @@ impl Rounds<'_> {
                 "{:.0}",
                 self.0.iter().filter_map(|row| row.figure(Figure::SERVER_MEMORY)).fold(0.0, f64::max)
             ),
-            milliseconds(median(self.0.iter().map(|row| row.latency.p50).collect())),
+            milliseconds(self.p50()),
             milliseconds(self.p99()),
         ])
     }
@@ -266,32 +245,8 @@ impl Rounds<'_> {
 
 #[cfg(test)]
 mod tests {
-    use rand::rngs::SmallRng;
-    use rand::{Rng as _, SeedableRng as _};
-
     use super::*;
     use crate::latency::Percentiles;
-
-    /// In how many of 1,000 runs a metric differs, if A is slower by `factor` and all latencies vary by half.
-    fn differences(factor: f64, rounds: u32) -> usize {
-        let mut random = SmallRng::seed_from_u64(1);
-        let mut row = |endpoint: &str, factor: f64| {
-            let [p50, p99] = [(); 2].map(|()| factor * random.random_range(1.0..1.5));
-            Row {
-                endpoint: endpoint.to_owned(),
-                latency: Percentiles { p50, p99, ..Percentiles::default() },
-                ..Row::default()
-            }
-        };
-        let mut report = Report::begin(Vec::new());
-        let differs = |_: &u32| {
-            let pairs: Vec<_> = (0..rounds).map(|_| (row("A", factor), row("B", 1.0))).collect();
-            report.comparisons = Comparison::of(&pairs).into_iter().collect();
-            report.rows = pairs.into_iter().flat_map(<[Row; 2]>::from).collect();
-            verdicts(&report).iter().any(|judged| judged.verdict.starts_with("A is"))
-        };
-        (0..1_000).filter(differs).count()
-    }
 
     #[test]
     fn the_answer_hides_no_stall_and_no_missing_load() {
@@ -308,12 +263,5 @@ mod tests {
         let [a, b] = ["A", "B"].map(|endpoint| answer(&rows, endpoint).unwrap());
         assert!(a.contains("was 900") && !a.contains("Only"), "{a}");
         assert!(b.contains("Only 1 of 3"), "{b}");
-    }
-
-    #[test]
-    fn noise_is_rarely_a_difference_and_a_real_one_is_found() {
-        assert!(differences(1.0, DECISIVE_ROUNDS) < 30);
-        assert_eq!(differences(1.0, 3), 0);
-        assert_eq!([0.5, 2.0].map(|factor| differences(factor, DECISIVE_ROUNDS)), [1_000; 2]);
     }
 }

@@ -19,7 +19,7 @@ const ROW_HEADERS: [&str; 13] = [
     "MB",
     "CPU ms each",
     "RSS MB",
-    "own CPU s",
+    "generator CPU s",
     "failed",
 ];
 
@@ -67,7 +67,7 @@ pub(super) fn comparison_cells(all: &[Comparison]) -> Vec<Vec<String>> {
     for Comparison { what: name, ratios, void, .. } in all {
         let name = if *void { format!("{name} VOID") } else { name.clone() };
         lines.extend(ratios.iter().map(|ratio| {
-            let Ratio { figure, a, b, median, lowest, highest } = ratio;
+            let Ratio { figure, a, b, median, lowest, highest, .. } = ratio;
             let numbers = [a, b, median, lowest, highest].map(|number| format!("{number:.3}"));
             [vec![name.clone(), (*figure).to_owned()], numbers.to_vec()].concat()
         }));

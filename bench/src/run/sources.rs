@@ -12,6 +12,8 @@ pub(crate) struct Sources {
     pub(crate) passed: u64,
     /// The parts of `passed`, in the order of [`Figure::PASSED_FOR`].
     passed_for: [u64; Figure::PASSED_FOR.len()],
+    /// The part of the reads passed for freshness that are gets without a resourceVersion.
+    consistent_gets: u64,
     /// The writes of a profile. All other counts are of reads.
     pub(crate) writes: u64,
 }
@@ -30,6 +32,12 @@ impl Sources {
         {
             self.passed_for[index] += 1;
         }
+    }
+
+    /// Like [`Self::record`], for a get without a resourceVersion.
+    pub(crate) fn record_consistent_get(&mut self, answered_by: &str) {
+        self.record(answered_by);
+        self.consistent_gets += u64::from(answered_by == "passed; freshness");
     }
 
     pub(crate) fn total(self) -> u64 {
@@ -52,6 +60,7 @@ impl Sources {
         counts
             .into_iter()
             .chain(Figure::PASSED_FOR.into_iter().zip(self.passed_for))
+            .chain([(Figure::CONSISTENT_GETS, self.consistent_gets)])
             .filter(|(_, count)| *count > 0)
             .map(|(what, count)| Figure { what, value: count as f64 })
     }
@@ -78,5 +87,19 @@ mod tests {
             ("of them for lone request", 2.0),
         ];
         assert_eq!(figures, expected);
+    }
+
+    #[test]
+    fn only_a_get_that_was_passed_for_freshness_is_a_passed_consistent_get() {
+        let mut sources = Sources::default();
+        sources.record("passed; freshness");
+        for header in ["passed; freshness", "passed; not mirrored", "mirror; revision", ""] {
+            sources.record_consistent_get(header);
+        }
+        let count = |name| sources.figures().find(|figure| figure.what == name).unwrap().value;
+        assert_eq!(
+            [Figure::PASSED, Figure::FOR_FRESHNESS, Figure::CONSISTENT_GETS].map(count),
+            [3.0, 2.0, 1.0]
+        );
     }
 }

@@ -39,6 +39,7 @@ impl Fixture {
             name: "sim".to_owned(),
             target: Target::load(&source, AllowedTargets::Loopback).await.unwrap(),
             writes: None,
+            other_side: None,
             pids: if cfg!(target_os = "linux") { vec![ServerPid(std::process::id())] } else { Vec::new() },
             client_options: ClientOptions { wire, connections: 2, encoding: Encoding::Gzip },
             lifecycle: Lifecycle::new(),

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use weir_bench::client::ApiRequest;
 use weir_bench::collection::ResourceKind;
-use weir_bench::fill::fill;
+use weir_bench::fill::{FillSettings, fill};
 use weir_bench::lists::{BeforeList, ListConsistency, ListEncoding, ListSettings, ListShape};
 use weir_bench::measure::{Endpoints, Scenario};
 use weir_bench::report::{Report, comparisons, html, table};
@@ -92,6 +93,31 @@ async fn two_endpoints_alternate_each_round() {
 }
 
 #[tokio::test]
+async fn copies_of_one_cluster_do_not_judge_each_other() {
+    let copies = [Fixture::start().await, Fixture::start().await];
+    let mut contents = Vec::new();
+    for copy in &copies {
+        // The same seed and the same order of writes give the same uids.
+        let one_by_one = FillSettings { under_way: 1, ..settings(ResourceKind::ConfigMaps, 4) };
+        fill(&copy.endpoint, one_by_one).await.unwrap();
+        contents.push(copy.endpoint.client().fetch(&ApiRequest::get("/api/v1/configmaps")).await.unwrap());
+    }
+    assert_eq!(contents[0], contents[1]);
+    let lists = ListSettings {
+        kind: ResourceKind::ConfigMaps,
+        shape: ListShape::Full,
+        form: ListEncoding::Json,
+        version: ListConsistency::Consistent,
+        between: BeforeList::Write,
+    };
+    lists.run(&copies[1].endpoint, plan(5)).await.unwrap();
+    let [a, b] = copies.each_ref().map(|copy| copy.endpoint.clone());
+    let mut report = Report::begin(Vec::new());
+    Scenario::Lists(lists).run(&Endpoints::Two { a, b, rounds: 2 }, plan(4), &mut report).await.unwrap();
+    assert_eq!(report.rows.iter().map(|row| row.checked).sum::<u64>(), 8);
+}
+
+#[tokio::test]
 async fn compared_endpoints_share_one_write_target() {
     let fixture = Fixture::filled(ResourceKind::Pods, 10).await;
     fixture.sim.with_users(|users| users.set("writer", User::admin("writer")));
@@ -99,7 +125,7 @@ async fn compared_endpoints_share_one_write_target() {
         target: fixture.endpoint.target.with_token("writer").unwrap(),
         ..fixture.endpoint.clone()
     };
-    let writes = WriteTarget { target: b.target.clone(), pids: b.pids.clone() };
+    let writes = WriteTarget { name: b.name.clone(), target: b.target.clone(), pids: b.pids.clone() };
     let a = Endpoint { writes: Some(Arc::new(writes)), ..fixture.endpoint.clone() };
     let lists = ListSettings {
         kind: ResourceKind::Pods,

@@ -34,14 +34,14 @@ use crate::error::CliError;
 const EXAMPLES: &str = "\
 Examples:
   # Create 1,000 pods in a test cluster, then list them through weir.
-  weir bench fill --kind pods --count 1000
-  weir bench lists --kubeconfig ~/.kube/weir.kubeconfig --form json,protobuf --rate 2
+  weir bench fill --i-own-this-cluster --kind pods --count 1000
+  weir bench lists --i-own-this-cluster --kubeconfig ~/.kube/weir.kubeconfig --form json,protobuf
 
   # What do 100 nodes cost the apiserver, through weir and directly?
-  weir bench fleet --nodes 100 --compare ~/.kube/weir.kubeconfig ~/.kube/config
+  weir bench fleet --i-own-this-cluster --compare ~/.kube/weir.kubeconfig ~/.kube/config
 
   # Run a load profile of kperf, and fail if it is slow.
-  weir bench run profile.yaml --require 'p99<1s'
+  weir bench run --i-own-this-cluster profile.yaml --require 'p99<1s'
 
   # Delete everything that was created.
   weir bench clean";
@@ -66,7 +66,7 @@ enum BenchCommand {
     Fleet(fleet::FleetArguments),
     /// Run a load profile of kperf: phases of weighted requests for any resource.
     Run(run::RunArguments),
-    /// Create realistic objects in weir-bench-* namespaces. Existing objects are left unchanged.
+    /// Create realistic objects in weir-bench-* namespaces. Run it again to complete an interrupted fill.
     Fill(fill::FillArguments),
     /// Delete the objects, nodes and namespaces that weir bench has created.
     Clean(clean::CleanArguments),
@@ -121,6 +121,10 @@ async fn measure(arguments: BenchArguments, lifecycle: &Lifecycle) -> Result<(),
         if is_guarded {
             for endpoint in sides(&mut endpoints) {
                 endpoint.require_local_cluster().await.map_err(classify_error)?;
+                // A clean deletes only what an earlier run was allowed to create.
+                if !matches!(command, BenchCommand::Clean(_)) {
+                    endpoint.require_no_real_nodes().await.map_err(classify_error)?;
+                }
             }
         }
         // Compared endpoints serve the same objects, so filling or cleaning one is enough.

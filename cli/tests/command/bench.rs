@@ -8,6 +8,9 @@ use rustix::process::Signal;
 
 use crate::dev::{LIMIT, Running};
 
+/// The cluster of `weir dev` has Nodes.
+const CONSENT: &str = "--i-own-this-cluster";
+
 fn bench(arguments: &[&str]) -> Command {
     let mut command = Command::cargo_bin("weir").unwrap();
     command.arg("bench").args(arguments).env_remove("KUBECONFIG").env("HOME", "/nonexistent").timeout(LIMIT);
@@ -35,7 +38,7 @@ fn rows_are_printed_and_written() {
     let kubeconfig = path("kubeconfig");
     let json = path("rows.json");
     let page = path("rows.html");
-    let target = ["--kubeconfig", &*kubeconfig];
+    let target = ["--kubeconfig", &*kubeconfig, CONSENT];
     let filled = bench(&target)
         .args(["fill", "--kind", "configmaps,pods,services", "--count", "20"])
         .output()
@@ -51,6 +54,7 @@ fn rows_are_printed_and_written() {
         bench(&target).args(lists).args(count).args(["--json", &json, "--html", &page]).output().unwrap();
     assert_completed(&listed);
     let rows = text(&listed.stdout);
+    assert!(rows.starts_with("40 responses and events were checked against a first list"), "{rows}");
     assert_eq!(rows.lines().filter(|line| line.contains("| configmaps ")).count(), 2, "{rows}");
     let report: serde_json::Value = serde_json::from_slice(&std::fs::read(&json).unwrap()).unwrap();
     assert_eq!(report["rows"][0]["checked"], 20);
@@ -93,9 +97,19 @@ fn void_and_slow_runs_have_their_exit_codes_and_clean_deletes_the_objects() {
     let mut weir = Running::start("bench-void", &["--pods", "10", "--changes", "1"]);
     weir.ready();
     let kubeconfig = weir.directory.join("kubeconfig");
-    let run = |command: &str| {
+    let unasked = |command: &str| {
         bench(&["--kubeconfig", kubeconfig.to_str().unwrap()]).args(command.split(' ')).output().unwrap()
     };
+    let run = |command: &str| unasked(&format!("{command} {CONSENT}"));
+    for command in ["fill --count 9", "fleet", "lists"] {
+        let refused = unasked(command);
+        let stderr = text(&refused.stderr);
+        assert_eq!(refused.status.code(), Some(2), "{stderr}");
+        assert!(
+            stderr.contains("has a Node that weir bench did not create") && stderr.contains(CONSENT),
+            "{stderr}"
+        );
+    }
     assert_completed(&run("fill --count 3 --nodes 2"));
     // No machine answers 100 lists within a millisecond.
     let void = run("lists --shape node --rate 1000000 --count 100");
@@ -118,9 +132,9 @@ fn void_and_slow_runs_have_their_exit_codes_and_clean_deletes_the_objects() {
     assert!(stderr.contains("failed 3 times: 404 Not Found") && !stderr.contains("less load"), "{stderr}");
     assert!(stderr.contains(": phase 1 of 1\n"), "no progress in {stderr}");
 
-    let kept = text(&run("clean --keep-namespaces").stdout);
+    let kept = text(&unasked("clean --keep-namespaces").stdout);
     assert!(kept.contains("pods: 3 deleted") && kept.contains("nodes: 2 deleted"), "{kept}");
-    let cleaned = run("clean");
+    let cleaned = unasked("clean");
     assert_completed(&cleaned);
     assert!(
         text(&cleaned.stderr).contains("waiting for the controller manager"),
@@ -142,7 +156,7 @@ fn h2c_listener_serves_authenticated_clients_on_loopback_only() {
         "watches --watchers 20 --rate 50 --count 10",
         "lists --form json,metadata --rate 50 --count 5",
     ] {
-        let mut admin = bench(&["--server", &server, "--token", "admin"]);
+        let mut admin = bench(&["--server", &server, "--token", "admin", CONSENT]);
         assert_completed(&admin.args(command.split(' ')).output().unwrap());
     }
     bench(&["--server", &server, "--token", "nobody", "lists", "--count", "1"]).assert().code(1);

@@ -44,8 +44,10 @@ fn every_report_of_a_benchmark_escapes_its_profile() {
     let profile = directory.write("profile", &serde_json::json!({"version": 1, "spec": spec}).to_string());
     let kubeconfig = running.directory.join("kubeconfig");
     for report in ["--json", "--html"] {
-        let mut bench = weir(&["bench", "run", &profile, "--no-metrics", report, "-", "--kubeconfig"]);
-        assert_escaped(bench.arg(&kubeconfig).output().unwrap());
+        let mut bench = weir(&["bench", "run", &profile, "--no-metrics", report, "-"]);
+        assert_escaped(
+            bench.args(["--i-own-this-cluster", "--kubeconfig"]).arg(&kubeconfig).output().unwrap(),
+        );
     }
 }
 

@@ -86,7 +86,7 @@ func (b *testbed) generate(ctx context.Context, scenario string, arguments ...an
 	if err != nil {
 		return err
 	}
-	command := exec.CommandContext(ctx, b.generator, append([]string{"bench"}, args...)...)
+	command := exec.CommandContext(ctx, b.generator, append([]string{"bench", "--i-own-this-cluster"}, args...)...)
 	if output, err := command.CombinedOutput(); err != nil && command.ProcessState.ExitCode() != invalidResults {
 		return fmt.Errorf("weir bench %s: %w\n%s", strings.Join(args, " "), err, bytes.TrimSpace(output))
 	}

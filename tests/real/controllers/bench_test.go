@@ -42,7 +42,7 @@ func TestFilledObjectsSurviveUntilBenchClean(t *testing.T) {
 	}
 	s := newFixture(t)
 	// The nodes are left to the fill of pods.
-	s.bench("fill --kind pods,configmaps,secrets,services,leases,csidrivers,runtimeclasses --count 4 --nodes 4 --namespaces 2")
+	s.bench("fill --i-own-this-cluster --kind pods,configmaps,secrets,services,leases,csidrivers,runtimeclasses --count 4 --nodes 4 --namespaces 2")
 	s.awaitObserved(waitTimeout, pods)
 	if modes.IsLong() {
 		s.awaitNodeControllers()

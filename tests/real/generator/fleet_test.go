@@ -239,3 +239,44 @@ func TestAFleetRefusesAProxyThatReplacesItsCredentials(t *testing.T) {
 func TestCleanNamesWhatItCouldNotCheck(t *testing.T) {
 	expectOutput(t, start(t, kubeconfig(t, direct(t), "token: "+cluster.BobToken), "clean").Finish(), "clusterrolebindings: not checked")
 }
+
+func TestAllPodsMeetTheRestrictedStandard(t *testing.T) {
+	withoutObjects(t)
+	const label = "label namespaces --selector=app.kubernetes.io/managed-by=weir-bench pod-security.kubernetes.io/enforce"
+	kubectl(t, label+"=restricted")
+	defer kubectl(t, label+"-")
+	complete(t, start(t, admin, "fill --count=2 --nodes=2"))
+	for _, row := range complete(t, start(t, admin, smallFleet+" --no-metrics")).Rows {
+		if row.Failed() > 0 {
+			t.Errorf("%s has the failures %v", row.What, row.Failures)
+		}
+	}
+}
+
+func TestASecondFleetCompletesHalfMadePods(t *testing.T) {
+	withoutObjects(t)
+	interrupted := start(t, intercepted(t, func(w http.ResponseWriter, r *http.Request) bool {
+		isStatus := strings.HasSuffix(r.URL.Path, "/status")
+		if isStatus {
+			w.WriteHeader(http.StatusInternalServerError)
+		}
+		return isStatus
+	}), smallFleet+" --no-metrics").Finish()
+	expectOutput(t, interrupted, "set the status of an object")
+	const pending = "get pods --all-namespaces --selector=tier --field-selector=status.phase=Pending --output=name"
+	if kubectl(t, pending) == "" {
+		t.Fatal("no pod is half-made")
+	}
+	check(t, start(t, admin, smallFleet+" --no-metrics").Prepare())
+	if left := kubectl(t, pending); left != "" {
+		t.Errorf("still pending:\n%s", left)
+	}
+}
+
+func TestAFleetTellsConsistentGetsFromOtherPassedReads(t *testing.T) {
+	// The kubelets get each pod that starts, and weir has a mirror of the pods.
+	report := complete(t, start(t, weirInFrontOf(t, admin), smallFleet+" --no-metrics"))
+	if row := report.Rows[2]; row.Figure("consistent gets among the passed") == 0 {
+		t.Error(report.Output)
+	}
+}

@@ -1,10 +1,12 @@
-// The refusal of a cluster that a weir on loopback may reach on another machine. Every server here is on loopback.
+// The refusal of a cluster that may be in use, and of objects that are somebody else's. Every server here is on loopback.
 
 package generator
 
 import (
+	"context"
 	"net/http"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -65,5 +67,61 @@ func TestNoLoadIsSentUntilAWeirHasTold(t *testing.T) {
 	}
 	if others.Load() != 0 {
 		t.Errorf("%d requests were sent", others.Load())
+	}
+}
+
+// kubectl runs a command as the administrator, and returns its output.
+func kubectl(t *testing.T, words string) string {
+	t.Helper()
+	out, err := shared.Kubectl(context.WithoutCancel(t.Context()), admin, strings.Fields(words)...).Output()
+	check(t, err)
+	return string(out)
+}
+
+// withoutObjects deletes the generator's objects, and fills the cluster again after the test.
+func withoutObjects(t *testing.T) {
+	t.Helper()
+	ctx := context.WithoutCancel(t.Context())
+	clean := func() {
+		check(t, shared.WeirCommand(ctx, "bench", "clean", "--keep-namespaces", "--kubeconfig", admin).Run())
+	}
+	clean()
+	t.Cleanup(func() {
+		clean()
+		check(t, fill(ctx))
+	})
+}
+
+func TestAClusterWithOtherNodesNeedsConsentExceptForAClean(t *testing.T) {
+	withoutObjects(t)
+	kubectl(t, "create -f "+write(t, "{apiVersion: v1, kind: Node, metadata: {name: worker}}"))
+	defer kubectl(t, "delete node worker")
+	for _, endpoint := range []string{admin, weirInFrontOf(t, admin)} {
+		expectRefusal(t, start(t, endpoint, "fill --count=1").Finish(), `did not create, "worker"`)
+	}
+	if nodes := kubectl(t, "get nodes --output=name"); nodes != "node/worker\n" {
+		t.Errorf("the nodes are\n%s", nodes)
+	}
+	expectRefusal(t, start(t, kubeconfig(t, direct(t), "token: "+cluster.BobToken), oneList).Finish(), "does not list its Nodes (403")
+	complete(t, start(t, admin, "fill --count=1 --i-own-this-cluster"))
+	expectOutput(t, complete(t, start(t, admin, "clean --keep-namespaces")), "nodes: 1 deleted")
+}
+
+func TestAFleetChangesNoObjectThatOnlyHasItsName(t *testing.T) {
+	for object, arguments := range map[string]string{
+		"clusterrole weir-bench-reader":                             "--verb=list --resource=deployments",
+		"clusterrolebinding weir-bench-nodes":                       "--clusterrole=view --user=carol",
+		"rolebinding weir-bench-leases --namespace=kube-node-lease": "--clusterrole=view --user=carol",
+	} {
+		t.Run(strings.Fields(object)[0], func(t *testing.T) {
+			withoutObjects(t)
+			before := kubectl(t, "create "+object+" "+arguments+" --output=jsonpath={.metadata.resourceVersion}")
+			defer kubectl(t, "delete "+object)
+			report := start(t, admin, smallFleet+" --no-metrics").Finish()
+			expectOutput(t, report, strings.Fields(object)[1]+" exists without the label")
+			if after := kubectl(t, "get "+object+" --output=jsonpath={.metadata.resourceVersion}"); after != before || report.ExitCode != 2 {
+				t.Errorf("exit code %d; the object was at %s and is at %s", report.ExitCode, before, after)
+			}
+		})
 	}
 }

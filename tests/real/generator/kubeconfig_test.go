@@ -27,7 +27,8 @@ func TestAPluginRunsAgainWhenItsTokenIsRejected(t *testing.T) {
 }
 
 func TestTheLoadNeverFallsBackToTheAdministrator(t *testing.T) {
-	expectOutput(t, start(t, kubeconfig(t, direct(t), "as: carol, token: "+cluster.AdminToken), oneList).Finish(), `User "carol" cannot list`)
+	expectOutput(t, start(t, kubeconfig(t, direct(t), "as: carol, token: "+cluster.AdminToken), oneList+" --i-own-this-cluster").Finish(),
+		`User "carol" cannot list`)
 	certified, err := shared.WriteCertificateKubeconfig("certified", shared.A.Direct(), cluster.ClientCertificate{Name: "root", Groups: []string{"system:masters"}})
 	check(t, err)
 	report := start(t, certified, "storm --kind=nodes --clients=1 --no-metrics --tokens "+write(t, cluster.BobToken)).Finish()

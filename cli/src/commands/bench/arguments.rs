@@ -43,8 +43,8 @@ pub(super) struct TargetArguments {
     /// PEM file with the CA of --server. Defaults to the system's root certificates.
     #[arg(long, value_name = "FILE", global = true, requires = "server")]
     ca: Option<PathBuf>,
-    /// Allow a cluster that is not on loopback, also one behind a weir that is. Use it only on your own cluster: the
-    /// load can take it down.
+    /// Allow a cluster that may be in use: one that is not on loopback, also behind a weir that is, or one that has Nodes,
+    /// as kind and minikube do. Use it only on your own cluster: the load can take it down.
     #[arg(long, global = true)]
     pub(super) i_own_this_cluster: bool,
     /// Number of connections. More are opened if the watches need them.
@@ -62,11 +62,11 @@ pub(super) struct TargetArguments {
     /// Kubeconfigs of two endpoints to measure alternately. Prints the ratios of A to B.
     #[arg(long, value_names = ["A", "B"], num_args = 2, global = true, conflicts_with_all = ["kubeconfig", "server", "context"])]
     compare: Vec<PathBuf>,
-    /// Send all writes to this compared endpoint. Except in fleet and run, the CPU time that each --pid uses while
-    /// the other endpoint is measured is subtracted from its results.
+    /// Send all writes to this compared endpoint, and judge both by its objects. Except in fleet and run, the CPU time
+    /// that each --pid uses while the other endpoint is measured is subtracted from its results.
     #[arg(long, value_name = "a|b", global = true, requires = "compare")]
     writes: Option<Side>,
-    /// Send all writes to another endpoint, given by this kubeconfig.
+    /// Send all writes to another endpoint, given by this kubeconfig, and judge the responses by its objects.
     #[arg(long, value_name = "FILE", global = true, conflicts_with = "writes")]
     writes_to: Option<PathBuf>,
     /// Number of alternating rounds for --compare. --duration is divided among them. Defaults to 8, the fewest
@@ -136,7 +136,8 @@ impl TargetArguments {
         let mut writes = None;
         if let Some(path) = &self.writes_to {
             let target = self.load("--writes-to", kubeconfig(path)).await?;
-            writes = Some(Arc::new(WriteTarget { target, pids: Vec::new() }));
+            let name = target.authority().to_owned();
+            writes = Some(Arc::new(WriteTarget { name, target, pids: Vec::new() }));
         }
         let endpoint = |target, side| {
             self.endpoint(target, side, lifecycle)
@@ -150,9 +151,13 @@ impl TargetArguments {
         a.name = format!("A {}", a.name);
         b.name = format!("B {}", b.name);
         if let Some(side) = self.writes {
-            let target = if side == Side::A { &a.target } else { &b.target };
+            let Endpoint { name, target, .. } = if side == Side::A { a.clone() } else { b.clone() };
             let writes = |pids: &[ServerPid]| {
-                Some(Arc::new(WriteTarget { target: target.clone(), pids: pids.to_vec() }))
+                Some(Arc::new(WriteTarget {
+                    name: name.clone(),
+                    target: target.clone(),
+                    pids: pids.to_vec(),
+                }))
             };
             a.writes = writes(&b.pids);
             b.writes = writes(&a.pids);
@@ -206,6 +211,7 @@ impl TargetArguments {
             target,
             pids,
             writes: None,
+            other_side: None,
             client_options: options,
             lifecycle: lifecycle.clone(),
         })

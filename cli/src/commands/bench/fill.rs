@@ -49,9 +49,13 @@ impl FillArguments {
             };
             let step = format!("creating {kind}");
             let filled = progress.show_if_slow(&step, Box::pin(fill(endpoint, settings))).await;
-            let FillSummary { created, existed, took } = filled.map_err(classify_error)?;
+            let FillSummary { created, existed, completed, took } = filled.map_err(classify_error)?;
+            let completed = match completed {
+                0 => String::new(),
+                count => format!(", of which {count} were half-made and are now complete"),
+            };
             print_line(&format!(
-                "{kind}: {created} created in {:.1} s, {existed} already existed",
+                "{kind}: {created} created in {:.1} s, {existed} already existed{completed}",
                 took.as_secs_f64()
             ));
         }
