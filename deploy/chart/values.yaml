@@ -20,7 +20,7 @@ preload: []
 
 # While `mirror` is empty, weir may read these resources, and mirrors each when clients begin to use it.
 onDemand:
-  # All that the apiserver lets clients list and watch by default, except Secrets, leases and events.
+  # All that the apiserver lets clients list and watch by default, except Secrets, leases, and the Events below.
   resources:
     - configmaps
     - endpoints
@@ -84,6 +84,9 @@ onDemand:
   # Added to the list above: your custom resources, and those of alpha and beta APIs that you enabled. "*.GROUP" stands for
   # all custom resources of one group, such as "*.cert-manager.io".
   extraResources: []
+  # Events of both API groups, which weir mirrors only for sustained demand, such as that of job runners. false withholds the
+  # permission, and their reads are passed through.
+  events: true
 
 # The label weir.dev/route, which sends new pods to weir.
 routing:

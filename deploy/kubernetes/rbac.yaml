@@ -57,6 +57,7 @@ rules:
     resources:
       - configmaps
       - endpoints
+      - events
       - limitranges
       - namespaces
       - nodes
@@ -112,6 +113,10 @@ rules:
   - apiGroups: ["discovery.k8s.io"]
     resources:
       - endpointslices
+    verbs: ["list", "watch"]
+  - apiGroups: ["events.k8s.io"]
+    resources:
+      - events
     verbs: ["list", "watch"]
   - apiGroups: ["flowcontrol.apiserver.k8s.io"]
     resources:

@@ -39,6 +39,19 @@ request.userInfo.username == "system:serviceaccount:{{ (first $).Release.Namespa
 {{- end }}
 {{- end }}
 
+{{/*
+The resources that weir may mirror, as a JSON list. No flag follows onDemand.events: the permission alone decides, so the value
+suits an older image too. The Events of both API groups are the same objects, so either name grants both.
+*/}}
+{{- define "weir.mirrorable" -}}
+{{- $events := list "events" "events.events.k8s.io" }}
+{{- $onDemand := concat .Values.onDemand.resources .Values.onDemand.extraResources }}
+{{- if ne (toString .Values.onDemand.events) "false" }}{{ $onDemand = concat $onDemand $events }}{{ end }}
+{{- $names := include "weir.preloaded" . | fromJsonArray | concat (.Values.mirror | default $onDemand) }}
+{{- if or (has (first $events) $names) (has (last $events) $names) }}{{ $names = concat $names $events }}{{ end }}
+{{- toJson $names }}
+{{- end }}
+
 {{/* What every process reads before it mirrors a resource. */}}
 {{- define "weir.discoveryRules" -}}
 # Discovery: the versions of a group, the kind of a resource, and whether it can be watched.

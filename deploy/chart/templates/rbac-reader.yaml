@@ -27,8 +27,7 @@ rules:
 {{ include "weir.clusterRoleBinding" (list . "weir-shard" $readers) }}
 ---
 {{- $groups := dict }}
-{{- $mirrored := .Values.mirror | default (concat .Values.onDemand.resources .Values.onDemand.extraResources) }}
-{{- range include "weir.preloaded" . | fromJsonArray | concat $mirrored }}
+{{- range include "weir.mirrorable" . | fromJsonArray }}
 {{- $parts := splitList "." . }}
 {{- $group := rest $parts | join "." }}
 {{- $_ := set $groups $group (append (get $groups $group | default list) (first $parts)) }}

@@ -8,8 +8,8 @@
 {{- range $names }}
 {{- $validate := hasPrefix "*." . | ternary "weir.validateGroup" "weir.validateResource" }}
 {{- include $validate (dict "key" $key "name" . "known" (without $.Values.onDemand.resources .)) }}
-{{- if has . (list "events" "events.events.k8s.io") }}
-{{- fail (printf "%s: weir never mirrors events. Remove %s." $key .) }}
+{{- if and (hasPrefix "onDemand" $key) (has . (list "events" "events.events.k8s.io")) (eq (toString $.Values.onDemand.events) "false") }}
+{{- fail (printf "%s names %s, but onDemand.events is false. Remove one of the two." $key .) }}
 {{- end }}
 {{- if and (hasPrefix "onDemand" $key) (has . (list "secrets" "leases.coordination.k8s.io")) }}
 {{- fail (printf "%s: weir never mirrors %s on demand. Name it in `preload`, or in `mirror` together with every other resource to mirror." $key .) }}
@@ -19,7 +19,7 @@
 {{- if and .Values.mirror .Values.onDemand.extraResources }}
 {{- fail "onDemand.extraResources has no effect while `mirror` is set. Move its resources to `mirror`." }}
 {{- end }}
-{{- if not (or .Values.mirror .Values.preload .Values.onDemand.resources .Values.onDemand.extraResources) }}
+{{- if not (or .Values.mirror .Values.preload .Values.onDemand.resources .Values.onDemand.extraResources (ne (toString .Values.onDemand.events) "false")) }}
 {{- fail "weir would have nothing to mirror. Name resources in `mirror` or in onDemand.resources." }}
 {{- end }}
 

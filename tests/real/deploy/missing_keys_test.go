@@ -21,7 +21,7 @@ const (
 
 var (
 	// optionalKeys are set for one upgrade and then removed, or mean their default when absent.
-	optionalKeys = []string{"transition", "transition.keepTopology", "transition.keepShardCount", "routing.allowLockoutInRevision", "defaultAudit"}
+	optionalKeys = []string{"transition", "transition.keepTopology", "transition.keepShardCount", "routing.allowLockoutInRevision", "defaultAudit", "onDemand.events"}
 	// labelKeys hold labels, whose defaults a user removes with null.
 	labelKeys = []string{"pods.nodeSelector", "monitoring.dashboard.labels"}
 )
@@ -119,16 +119,18 @@ func TestOnlyFalseTurnsTheDefaultAuditOff(t *testing.T) {
 	}
 }
 
-func TestAReleaseThatReusesTheValuesOf060GetsTheDefaultAudit(t *testing.T) {
+func TestAReleaseThatReusesTheValuesOf060GetsTheDefaultAuditAndEvents(t *testing.T) {
 	t.Parallel()
 	r := newRelease(t, "audited", "tests/real/deploy/testdata/chart-33dcd6bd.tgz", routingOff)
-	upgrade := func(flags ...string) []string {
-		return r.install(t, r.namespace, flags...).server(t).Spec.Template.Spec.Containers[0].Args
+	upgrade := func(flags ...string) (args, events []string) {
+		m := r.install(t, r.namespace, flags...)
+		return m.server(t).Spec.Template.Spec.Containers[0].Args, eventGrants(t, m, "weir-mirrored-"+r.namespace)
 	}
-	if args := upgrade("--reuse-values"); slices.Contains(args, noDefaultAudit) {
-		t.Errorf("the upgraded pods have the arguments %q", args)
+	if args, events := upgrade("--reuse-values"); slices.Contains(args, noDefaultAudit) || !slices.Equal(events, allEventGrants) {
+		t.Errorf("the upgraded pods have the arguments %q, and may %q", args, events)
 	}
-	if args := upgrade("--reuse-values", "--set=defaultAudit=false"); !slices.Contains(args, noDefaultAudit) {
-		t.Errorf("with defaultAudit=false, the pods have the arguments %q", args)
+	args, events := upgrade("--reuse-values", "--set=defaultAudit=false,onDemand.events=false")
+	if !slices.Contains(args, noDefaultAudit) || len(events) > 0 {
+		t.Errorf("with both values false, the pods have the arguments %q, and may %q", args, events)
 	}
 }

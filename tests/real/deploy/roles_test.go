@@ -112,7 +112,7 @@ func TestDefaultResourcesAreThoseOfDiscovery(t *testing.T) {
 	p := must(started())(t)
 	// Other tests add CRDs, whose groups are not Kubernetes' own.
 	isBuiltIn := regexp.MustCompile(`^[a-z]+(\.[a-z]+|\..+\.k8s\.io)?$`)
-	excluded := []string{"secrets", "leases.coordination.k8s.io", "events", "events.events.k8s.io"}
+	excluded := []string{"secrets", "leases.coordination.k8s.io"}
 	listed := must(p.shell.Command("kubectl", "api-resources", "--verbs=list,watch", "--output=name").Output())(t)
 	builtIn := slices.DeleteFunc(strings.Fields(string(listed)), func(name string) bool {
 		return !isBuiltIn.MatchString(name) || slices.Contains(excluded, name)
@@ -131,6 +131,7 @@ func TestShardsCanReadMirroredResourcesButNotSecrets(t *testing.T) {
 	for description, wanted := range map[string]bool{
 		"list /pods": true, "watch /pods": true, "get /pods": false, "delete /pods": false,
 		"list apps/deployments": true, "watch networking.k8s.io/servicecidrs": true,
+		"list /events": true, "watch events.k8s.io/events": true, "get /events": false, "create /events": false,
 		"list /secrets": false, "watch /secrets": false, "get /secrets": false,
 		"list coordination.k8s.io/leases": false, "create /pods": false, "impersonate /users": false,
 	} {
