@@ -117,9 +117,9 @@ func (w *Weir) Shutdown() {
 	w.close()
 }
 
-// AddInstance starts another apiserver on the same etcd. No weir reads from it.
-func (c *Cluster) AddInstance(ctx context.Context, name string) (*Instance, error) {
-	instance, err := c.newInstance(name)
+// AddInstance starts another apiserver on the same etcd, with extra flags. No weir reads from it.
+func (c *Cluster) AddInstance(ctx context.Context, name string, flags ...string) (*Instance, error) {
+	instance, err := c.newInstance(name, flags...)
 	if err != nil {
 		return nil, err
 	}
