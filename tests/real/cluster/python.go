@@ -1,4 +1,4 @@
-// The official Python client.
+// The official Python client, and programs that use it.
 
 package cluster
 
@@ -11,12 +11,15 @@ import (
 )
 
 // PythonBinary installs the Python client if necessary, and returns its interpreter.
-func PythonBinary() (string, error) {
+func PythonBinary() (string, error) { return PythonWith("clients/python/requirements.txt") }
+
+// PythonWith is like PythonBinary, for a file of requirements in this module.
+func PythonWith(requirements string) (string, error) {
 	root, err := Root()
 	if err != nil {
 		return "", err
 	}
-	install := exec.Command(filepath.Join(root, "clients/python/install.sh"))
+	install := exec.Command(filepath.Join(root, "clients/python/install.sh"), filepath.Join(root, requirements))
 	install.Stderr = os.Stderr
 	out, err := install.Output()
 	if err != nil {
