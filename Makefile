@@ -1,5 +1,5 @@
 # What people run. CI calls the same words.
-.PHONY: help dev build image dist check test test-all test-rest test-real test-one test-long test-cluster fuzz bench bench-cluster bench-offload bench-waits bench-defaults bench-definitions bench-largest bench-recovery bench-scale bench-round-trips bench-weights bench-all bench-controllers
+.PHONY: help dev build image dist check test test-all test-rest test-real test-one test-long test-cluster fuzz bench bench-cluster bench-offload bench-waits bench-defaults bench-definitions bench-events bench-largest bench-recovery bench-scale bench-round-trips bench-weights bench-all bench-controllers
 
 CARGO ?= cargo
 # Empty if the working tree differs from its commit.
@@ -69,6 +69,9 @@ bench-defaults: build ## CPU time and bytes for the requests of client-go; updat
 bench-definitions: build ## the apiserver's CPU time and the events' delay for a custom resource with a large CRD
 	$(BENCH) definitions
 
+bench-events: build ## the control plane's CPU time for lists and watches of one pod's Events; updates docs/performance.md
+	$(BENCH) events
+
 bench-offload: build ## the real kube-apiserver's CPU time and requests, without and with weir; updates docs/performance.md
 	$(BENCH) offload
 
@@ -88,7 +91,7 @@ bench-weights: export WEIGHTS_FILE ?= $(CURDIR)/cli/src/commands/advise/metrics/
 bench-weights: build ## the weights of `weir advise` for the pinned and the newest kube-apiserver, or for WEIR_RELEASE; updates their file
 	for release in $(or $(WEIR_RELEASE),pinned newest); do WEIR_RELEASE=$$release $(BENCH) weights || exit; done
 
-bench-all: bench-cluster bench bench-definitions bench-largest bench-recovery bench-scale bench-round-trips bench-controllers ## every benchmark, including those in Rust
+bench-all: bench-cluster bench bench-definitions bench-events bench-largest bench-recovery bench-scale bench-round-trips bench-controllers ## every benchmark, including those in Rust
 	tests/with-build-cache.sh $(CARGO) test --profile real --quiet --workspace --lib decision_time -- --ignored --nocapture
 	tests/with-build-cache.sh $(CARGO) test --profile real --quiet --workspace --bin weir webhook_time -- --ignored --nocapture
 

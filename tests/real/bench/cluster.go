@@ -73,32 +73,47 @@ func runCluster(ctx context.Context, s settings) error {
 	if err != nil {
 		return err
 	}
-	heading := fmt.Sprintf("`%s` on %s; kube-apiserver %s, %d real nodes with %s pods.", clusterCommand, hardware, version.GitVersion, c.Nodes, thousands(c.Pods()))
+	conditions := fmt.Sprintf("on %s; kube-apiserver %s, %d real nodes with %s pods.", hardware, version.GitVersion, c.Nodes, thousands(c.Pods()))
+	heading := fmt.Sprintf("`%s` %s", clusterCommand, conditions)
 	fmt.Printf("%s\nFilled in %.0f s; the logs are in %s.\n", heading, time.Since(began).Seconds(), c.Plane.Dir)
 	r := &clusterRun{settings: s, plan: plan, cluster: c}
 	if r.table, err = newClusterTable(heading, plan); err != nil {
 		return err
 	}
-	for _, size := range plan.sizes {
+	err = r.runSizes(ctx, conditions)
+	if len(r.table.lines) > 0 {
+		fmt.Printf("\n%s", r.table)
+	}
+	fmt.Printf("\nIt took %.0f minutes.\n", time.Since(began).Minutes())
+	return errors.Join(append(r.faults, err)...)
+}
+
+// runSizes runs the jobs before a larger size adds Services.
+func (r *clusterRun) runSizes(ctx context.Context, conditions string) error {
+	for _, size := range r.plan.sizes {
 		if err := r.runSize(ctx, size); err != nil {
-			r.faults = append(r.faults, err)
-			break
+			return err
+		}
+		if size == r.plan.nodes {
+			if err := r.runJobs(ctx, conditions); err != nil {
+				return err
+			}
 		}
 	}
-	fmt.Printf("\n%s\nIt took %.0f minutes.\n", r.table, time.Since(began).Minutes())
-	return errors.Join(r.faults...)
+	return nil
 }
 
 // runSize returns only the errors that end the benchmark.
 func (r *clusterRun) runSize(ctx context.Context, size int) error {
-	if size > r.plan.nodes {
+	hasPhases := func(side clusterSide) bool { return len(r.plan.phasesOf(size, side)) > 0 }
+	if size > r.plan.nodes && slices.ContainsFunc(r.plan.sides, hasPhases) {
 		// No node runs now, so these writes have no watchers.
 		if err := errors.Join(r.cluster.AddServices(ctx, size*servicesPerTenNodes/10), r.issueTokens(ctx, size-r.plan.nodes)); err != nil {
 			return err
 		}
 	}
 	for _, side := range r.plan.sides {
-		if len(r.plan.phasesOf(size, side)) == 0 {
+		if !hasPhases(side) {
 			continue
 		}
 		began := time.Now()
@@ -120,8 +135,8 @@ func (t *clusterTurn) fail(err error) {
 	t.faults = append(t.faults, err)
 }
 
-func (t *clusterTurn) run(ctx context.Context) error {
-	phases := t.plan.phasesOf(t.size, t.side)
+// start starts the side's programs in a stopped cluster.
+func (t *clusterTurn) start(ctx context.Context, withNodes bool) error {
 	// A new apiserver holds no memory of the last side.
 	if err := t.cluster.RestartAPIServer(ctx, 0); err != nil {
 		return err
@@ -135,12 +150,17 @@ func (t *clusterTurn) run(ctx context.Context) error {
 	if err := t.startListeners(ctx); err != nil {
 		return err
 	}
-	if !slices.Contains(phases, restartPhase) {
+	if withNodes {
 		if err := t.cluster.StartNodes(ctx, scale(t.settings, startSpread)); err != nil {
 			return err
 		}
 	}
-	if err := t.cluster.StartControllers(ctx); err != nil {
+	return t.cluster.StartControllers(ctx)
+}
+
+func (t *clusterTurn) run(ctx context.Context) error {
+	phases := t.plan.phasesOf(t.size, t.side)
+	if err := t.start(ctx, !slices.Contains(phases, restartPhase)); err != nil {
 		return err
 	}
 	steps := map[string]func(context.Context) error{

@@ -29,6 +29,8 @@ const (
 	rolloutPhase = "rollout"
 	slicesPhase  = "slices"
 	outagePhase  = "outage"
+	// jobsPhase has turns of its own, on the real nodes.
+	jobsPhase = "jobs"
 )
 
 // clusterPhases are in the order in which they run.
@@ -39,7 +41,7 @@ type clusterSide struct {
 	setup whole.Setup
 }
 
-var clusterSides = []clusterSide{{"direct", whole.Direct}, {"weir", whole.Kubeadm}, {"managed", whole.Managed}}
+var clusterSides = []clusterSide{{"direct", whole.Direct}, {"weir", whole.Kubeadm}, {"managed", whole.Managed}, {"runners", whole.Runners}}
 
 type clusterPlan struct {
 	nodes  int
@@ -48,6 +50,8 @@ type clusterPlan struct {
 	phases []string // nil for the usual ones of each size
 	// document is the file to publish into, or "".
 	document string
+	// jobsDocument is the file for the table of the jobs, or "". That table is replaced as a whole.
+	jobsDocument string
 	// keepsRows is set if the document's other rows stay.
 	keepsRows bool
 	// scrapes is the directory for the apiserver's metrics, or "".
@@ -72,7 +76,7 @@ func readClusterPlan(s settings) (clusterPlan, error) {
 	}
 	p := clusterPlan{
 		nodes:     number("CLUSTER_NODES", cmp.Or(os.Getenv("CLUSTER_NODES"), strconv.Itoa(realNodes)), 1),
-		phases:    selection("CLUSTER_PHASES", clusterPhases),
+		phases:    selection("CLUSTER_PHASES", append(slices.Clone(clusterPhases), jobsPhase)),
 		keepsRows: os.Getenv("CLUSTER_UPDATE") != "",
 		scrapes:   os.Getenv("CLUSTER_SCRAPES"),
 	}
@@ -90,8 +94,12 @@ func readClusterPlan(s settings) (clusterPlan, error) {
 		}
 	}
 	isWhole := len(sides) == 0 && len(p.phases) == 0 && os.Getenv("CLUSTER_SIZES") == ""
-	if modes.IsNewest() && p.nodes == realNodes && weirs == "" && (isWhole || p.keepsRows) {
+	isUsual := modes.IsNewest() && p.nodes == realNodes && weirs == ""
+	if isUsual && (isWhole || p.keepsRows) {
 		p.document = s.document
+	}
+	if isUsual && len(sides) == 0 && (p.document != "" || slices.Equal(p.phases, []string{jobsPhase})) {
+		p.jobsDocument = s.document
 	}
 	return p, errors.Join(errs...)
 }
@@ -103,8 +111,19 @@ func sideNames() (names []string) {
 	return names
 }
 
-// phasesOf returns the phases of a side at a size, in their order.
+// sidesWithJobs leaves out the side managed, whose runners would read as those of the side runners do.
+func (p clusterPlan) sidesWithJobs() []clusterSide {
+	if len(p.phases) > 0 && !slices.Contains(p.phases, jobsPhase) {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(p.sides), func(side clusterSide) bool { return side.setup == whole.Managed })
+}
+
+// phasesOf returns the phases of a side at a size, in their order and without the jobs.
 func (p clusterPlan) phasesOf(size int, side clusterSide) []string {
+	if side.setup == whole.Runners {
+		return nil
+	}
 	hasListeners := size > p.nodes
 	wanted := p.phases
 	switch {

@@ -21,6 +21,7 @@ var subcommands = map[string]func(context.Context, settings) error{
 	"waits":          runWaits,
 	"defaults":       runDefaults,
 	"definitions":    runDefinitions,
+	"events":         runEvents,
 	"largest":        runLargest,
 	"recovery":       runRecovery,
 	"scale":          runScale,
@@ -32,7 +33,7 @@ var subcommands = map[string]func(context.Context, settings) error{
 
 func main() {
 	if len(os.Args) < 2 || subcommands[os.Args[1]] == nil {
-		fmt.Fprintln(os.Stderr, "usage: bench cluster|offload|waits|defaults|definitions|largest|recovery|scale|round-trips|weights")
+		fmt.Fprintln(os.Stderr, "usage: bench cluster|offload|waits|defaults|definitions|events|largest|recovery|scale|round-trips|weights")
 		os.Exit(2)
 	}
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)

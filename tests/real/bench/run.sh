@@ -4,15 +4,16 @@
 # For all subcommands:
 #   WEIR_BIN                   the weir under test; by default the build of `make test-all`
 #   WEIR_BENCH_BIN             the weir that runs `weir bench`; by default WEIR_BIN
-#   BENCH_PARTS='quiet|Table'  selects the rows of offload, defaults and scale by title (also VERSUS_ROWS)
+#   BENCH_PARTS='quiet|Table'  selects the rows of offload, defaults, events and scale by title (also VERSUS_ROWS)
 #   BENCH_PERCENT=100          scales the durations and counts, except those of waits, for a quick trial
 #   VERSUS_DOCUMENT=FILE       receives the figures, without verdicts, if all rows run at their default size
 # run.sh cluster: a whole cluster with real nodes, directly and through weir; needs root, haproxy, iproute2 and nftables
 #   WEIR_RELEASE=pinned        the apiserver of build.sh in place of the newest
 #   CLUSTER_NODES=100          the real nodes
 #   CLUSTER_SIZES=100,1000     the sizes in nodes; those beyond the real ones are listeners
-#   CLUSTER_SIDES=direct,weir,managed
+#   CLUSTER_SIDES=direct,weir,managed,runners   runners has only the phase jobs, which managed lacks
 #   CLUSTER_PHASES=restart,idle,rollout,slices,outage   runs these at every size, in place of each size's own
+#   CLUSTER_PHASES=jobs        runs only the jobs, which are always on the real nodes, and publishes their table
 #   CLUSTER_WEIRS=2            the processes of the side weir
 #   CLUSTER_UPDATE=1           publishes selected sizes, sides or phases too, and keeps the table's other rows
 #   CLUSTER_SCRAPES=DIR        an absolute path; receives the apiserver's metrics around each phase, and costs.tsv
@@ -32,6 +33,7 @@
 # run.sh scale: memory and CPU time for up to 16 shards and 1,000,000 pods, with a generated upstream; needs 16 GiB
 # run.sh round-trips: a large list over links of 2, 20 and 80 ms; needs root, iproute2 and /dev/net/tun
 # run.sh definitions: the apiserver's CPU time and the events' delay for a custom resource with a large CRD
+# run.sh events: the CPU time of the apiserver and etcd for lists and watches of one pod's Events, directly and through weir
 # run.sh weights: the CPU time of each kind of work that an apiserver's metrics count, for `weir advise`
 #   WEIR_RELEASE=newest        the newest apiserver in place of that of build.sh
 #   WEIGHTS_FILE=FILE          an absolute path; receives the weights of this release, and keeps those of the others

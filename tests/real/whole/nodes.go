@@ -42,7 +42,7 @@ func nodeName(number int) string { return fmt.Sprint("node-", number) }
 // StartForwarders starts the forwarders of the installed weir one after another within the spread, so that their checks are out of
 // step. The start of so many HAProxies takes seconds of CPU time, which a real cluster spreads over its machines.
 func (c *Cluster) StartForwarders(ctx context.Context, spread time.Duration) error {
-	if c.setup == Direct {
+	if !c.usesWeir(KubeProxy) {
 		return nil
 	}
 	began := time.Now()
@@ -87,7 +87,7 @@ func (c *Cluster) startForwardersOf(node int) error {
 }
 
 func (c *Cluster) usesWeir(program Caller) bool {
-	return c.setup != Direct && (program == KubeProxy || !c.setup.IsManaged)
+	return c.setup != Direct && !c.setup.LeavesNodes && (program == KubeProxy || !c.setup.IsManaged)
 }
 
 func (c *Cluster) startHollow(spread time.Duration) error {

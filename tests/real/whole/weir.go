@@ -27,6 +27,8 @@ type Setup struct {
 	// IsManaged follows deploy/examples/managed.yaml: only kube-proxies use weir, which has no local authorization. Otherwise
 	// kubelets use it too, as with kubeadm.yaml, and Secrets are mirrored.
 	IsManaged bool
+	// LeavesNodes leaves the kube-proxies of a managed cluster direct too, so that weir has only the clients of Endpoint.
+	LeavesNodes bool
 	// CertificateLifetime is that of the first front-proxy certificate, or 0 for a day.
 	CertificateLifetime time.Duration
 }
@@ -36,6 +38,7 @@ var (
 	Direct  = Setup{}
 	Kubeadm = Setup{Servers: 2}
 	Managed = Setup{Servers: 3, IsManaged: true}
+	Runners = Setup{Servers: 3, IsManaged: true, LeavesNodes: true}
 	Sharded = Setup{Servers: 1, Shards: 2}
 )
 
@@ -55,7 +58,7 @@ type weirPod struct {
 	process *cluster.Process
 }
 
-// Endpoint returns weir's Service, or the apiserver if the nodes read directly.
+// Endpoint returns weir's Service, or the apiserver if weir is not installed.
 func (c *Cluster) Endpoint() client.Endpoint {
 	if c.setup == Direct {
 		return c.Plane.A.Direct()
@@ -158,7 +161,10 @@ func (p weirPod) checkReady() error {
 
 // commonArguments are those that the chart gives every process.
 func (c *Cluster) commonArguments() []string {
-	preload := "pods:protobuf,services:protobuf,endpointslices:protobuf,nodes:protobuf,servicecidrs:protobuf"
+	preload := "pods:protobuf"
+	if c.usesWeir(KubeProxy) {
+		preload += ",services:protobuf,endpointslices:protobuf,nodes:protobuf,servicecidrs:protobuf"
+	}
 	if !c.setup.IsManaged {
 		preload += ",configmaps:protobuf,secrets:protobuf"
 	}

@@ -1,0 +1,154 @@
+// The phase jobs of the cluster subcommand: a namespace in which short jobs start and end all the time. It has a table of its own.
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	rbacv1 "k8s.io/api/rbac/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"weir.dev/tests/real/audit"
+	"weir.dev/tests/real/events"
+	"weir.dev/tests/real/whole"
+)
+
+const (
+	// jobsSection marks the table in the document.
+	jobsSection = "CLUSTER_PHASES=" + jobsPhase + " " + clusterCommand
+
+	jobsAtATime = 200
+	jobLifetime = 5 * time.Minute
+	jobInterval = jobLifetime / jobsAtATime
+	// anHourOfEvents is what those jobs leave within the Events' time to live.
+	anHourOfEvents = int(time.Hour/jobInterval) * eventsOfPod
+	// jobsWarmUp lets the number of starting jobs settle, and each of three weirs see enough lists to start its mirror.
+	jobsWarmUp = 45 * time.Second
+	jobsTime   = time.Minute
+)
+
+// jobsRun is the phase's state across the sides.
+type jobsRun struct {
+	store  *events.Store
+	tokens map[string]string // by runner
+	rows   strings.Builder
+}
+
+// runJobs gives each side a turn of its own, so that the namespace's Events add nothing to the other phases. It returns only the
+// errors that end the benchmark.
+func (r *clusterRun) runJobs(ctx context.Context, conditions string) error {
+	sides := r.plan.sidesWithJobs()
+	if len(sides) == 0 {
+		return nil
+	}
+	store, err := events.OpenStore(ctx, r.cluster.Plane)
+	if err != nil {
+		return err
+	}
+	defer store.Close()
+	jobs, faults := &jobsRun{store: store}, len(r.faults)
+	if jobs.tokens, err = r.addJobRunners(ctx); err != nil {
+		return err
+	}
+	for _, side := range sides {
+		t := &clusterTurn{clusterRun: r, size: r.plan.nodes, side: side}
+		if err := t.runJobs(ctx, jobs); err != nil {
+			t.fail(fmt.Errorf("%s: %w", jobsPhase, err))
+		}
+		if err := errors.Join(r.cluster.Stop(), ctx.Err()); err != nil {
+			return err
+		}
+	}
+	var text strings.Builder
+	fmt.Fprintf(&text, "`%s` %s\n", jobsSection, conditions)
+	newTable(&text, "", "load", "side", "apiserver: CPU s", "etcd: CPU s", "weir's own CPU s", "lists of Events", "at the apiserver",
+		"their wait in ms: median", "99th percentile")
+	text.WriteString(jobs.rows.String())
+	fmt.Printf("\n%s", &text)
+	if r.plan.jobsDocument != "" && len(r.faults) == faults {
+		if err := publish(r.plan.jobsDocument, jobsSection, text.String()); err != nil {
+			return err
+		}
+	}
+	return store.Clear(ctx, whole.JobsNamespace)
+}
+
+func (r *clusterRun) addJobRunners(ctx context.Context) (map[string]string, error) {
+	tokens, err := r.cluster.AddJobRunners(ctx, airflowRunner, gitLabRunner)
+	if err != nil {
+		return nil, err
+	}
+	var accounts []rbacv1.Subject
+	for name := range tokens {
+		accounts = append(accounts, rbacv1.Subject{Kind: rbacv1.ServiceAccountKind, Namespace: whole.JobsNamespace, Name: name})
+	}
+	role, binding := runnerRole(accounts...)
+	_, errRole := r.cluster.Admin.RbacV1().Roles(whole.JobsNamespace).Create(ctx, role, metav1.CreateOptions{})
+	_, errBinding := r.cluster.Admin.RbacV1().RoleBindings(whole.JobsNamespace).Create(ctx, binding, metav1.CreateOptions{})
+	return tokens, errors.Join(errRole, errBinding)
+}
+
+func (t *clusterTurn) runJobs(ctx context.Context, jobs *jobsRun) error {
+	first := make([]string, scale(t.settings, jobsAtATime))
+	for n := range first {
+		first[n] = fmt.Sprint("first-", n)
+	}
+	// The first jobs' start adds about as many as are left out here.
+	if err := storeEvents(ctx, jobs.store, whole.JobsNamespace, scale(t.settings, anHourOfEvents)-len(first)*eventsOfPod); err != nil {
+		return err
+	}
+	if err := t.start(ctx, true); err != nil {
+		return err
+	}
+	if err := t.cluster.StartJobs(ctx, first); err != nil {
+		return err
+	}
+	readiness, err := t.cluster.Readiness(ctx)
+	if err != nil {
+		return err
+	}
+	runners := startJobRunners(ctx, t.cluster, jobs.tokens, first)
+	m, lists, errMeasure := t.measureJobs(ctx, runners)
+	if err := errors.Join(errMeasure, runners.stop(), t.cluster.CheckStayedReady(ctx, readiness), t.cluster.DeleteJobs(ctx)); err != nil {
+		return err
+	}
+	row := jobsRow(t.side.name, m, lists)
+	fmt.Printf("\n%s%s    the lists of Events were answered by: %s\n", row, m.Report(), percentages(lists.sources))
+	jobs.rows.WriteString(row)
+	return nil
+}
+
+func (t *clusterTurn) measureJobs(ctx context.Context, runners *jobRunners) (m *whole.Measurement, lists *samples, err error) {
+	if err := sleep(ctx, jobsWarmUp); err != nil {
+		return nil, nil, err
+	}
+	lists = newSamples()
+	m, err = t.measure(ctx, jobsPhase, func() error {
+		runners.lists.Store(lists)
+		defer runners.lists.Store(newSamples())
+		return sleep(ctx, scale(t.settings, jobsTime))
+	})
+	return m, lists, err
+}
+
+// jobsRow returns a side's line of Markdown.
+func jobsRow(side string, m *whole.Measurement, lists *samples) string {
+	seconds := func(role whole.Role) string {
+		if m.ResidentBytes[role] == 0 {
+			return "–"
+		}
+		return fmt.Sprintf("%.1f", m.CPU[role].Seconds())
+	}
+	passed := m.Count(func(e audit.Entry) bool {
+		return e.Verb == "list" && e.ObjectRef.Resource == "events" && slices.Contains([]whole.Caller{airflowRunner, gitLabRunner}, whole.CallerOf(e))
+	})
+	var line strings.Builder
+	table{&line}.add(jobsPhase, side, seconds(whole.APIServer), seconds(whole.Etcd), seconds(whole.Weir), len(lists.latency), passed,
+		millis(lists.latency.p50()), millis(lists.latency.p99()))
+	return line.String()
+}
