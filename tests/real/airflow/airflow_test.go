@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	corev1 "k8s.io/api/core/v1"
 
 	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
@@ -27,6 +28,8 @@ const (
 
 	pods        = 30
 	podInterval = time.Second
+	// pastEvents make a list dear. weir passes the consistent lists of a small namespace.
+	pastEvents = 2_000
 	// leastShare of the lists must come from a mirror once it has served one. A busy machine can make a review or a proof late.
 	leastShare = 0.9
 )
@@ -44,6 +47,7 @@ func TestPodManagerLogsTheSameEventsThroughWeir(t *testing.T) {
 	admin := c.Upstream(cluster.AdminToken, "kubelet")
 	defer admin.Close()
 	allowRunner(t, c, admin)
+	storePastEvents(t, c)
 	sides := map[string]client.Endpoint{direct: c.A.Direct()}
 	for name, topology := range map[string]cluster.Topology{"single": {}, "sharded": {Shards: 2, Replicas: 1, Proxies: 1}} {
 		weir, err := c.StartTopology(t.Context(), name, topology, nil)
@@ -83,6 +87,13 @@ func wantedLog(pod string) (lines []string) {
 		lines = append(lines, fmt.Sprintf("%s%s %s from spec.containers{main}", eventPrefix, step.reason, pod))
 	}
 	return lines
+}
+
+func storePastEvents(t *testing.T, c *cluster.Cluster) {
+	store, err := events.OpenStore(t.Context(), c)
+	must(t, err)
+	defer store.Close()
+	must(t, store.Fill(t.Context(), pastEvents, func(n int) *corev1.Event { return events.New(namespace, fmt.Sprint("past-", n/5), n) }))
 }
 
 // allowRunner gives Bob the permissions of Airflow's workers, in one namespace.
