@@ -53,6 +53,8 @@ func TestAStormOfEventsHarmsNoOtherMirror(t *testing.T) {
 	count := modes.Count(t, "WEIR_EVENTS", stormEvents, stormEvents)
 	c, err := cluster.Start(t.Context(), cluster.Options{
 		SingleAPIServer: true, Unseeded: true, NoWeir: true, AuditRules: `{"level":"None"}`,
+		// The network namespace has no default route.
+		Flags: []string{"--advertise-address", "127.0.0.1"},
 		// A passed watch of Events must need no place.
 		Arguments: []string{"--fallback-watches", "1"},
 	})
