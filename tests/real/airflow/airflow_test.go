@@ -3,6 +3,7 @@
 package airflow
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -150,6 +151,7 @@ func startPod(ctx context.Context, admin *client.Client, r *runner, pod string) 
 
 // checkSources allows for the lists that start the mirror.
 func checkSources(t *testing.T, side string, lists []line) {
+	slices.SortFunc(lists, func(a, b line) int { return cmp.Compare(a.Sent, b.Sent) })
 	isServed := func(l line) bool { return strings.HasPrefix(l.Source, "mirror") }
 	first := slices.IndexFunc(lists, isServed)
 	if first < 0 || first > len(lists)/3 {

@@ -12,6 +12,7 @@ import logging
 import os
 import sys
 import threading
+import time
 
 from airflow.providers.cncf.kubernetes.utils.pod_manager import PodManager
 from kubernetes import client, config
@@ -38,9 +39,10 @@ class Task(logging.Handler):
         self.report(level=record.levelname, log=record.getMessage())
 
     def request(self, method, url, *args, **options):
+        sent = time.monotonic()
         response = self.send(method, url, *args, **options)
         if "/events" in url:
-            self.report(list=url, source=response.headers.get("Weir-Answered-By", ""))
+            self.report(list=url, sent=sent, source=response.headers.get("Weir-Answered-By", ""))
         return response
 
     async def await_start(self):

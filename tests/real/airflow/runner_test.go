@@ -26,6 +26,7 @@ type line struct {
 	Side, Pod      string
 	Level, Log     string
 	List, Source   string
+	Sent           float64 // in seconds
 	Ready, Started bool
 }
 
