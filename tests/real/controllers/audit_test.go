@@ -73,5 +73,5 @@ func informerReads(requests []audit.Entry) []audit.Entry {
 	})
 }
 
-// unmirrored are the resources that weir mirrors only if configured to, and the temporary CRD.
+// unmirrored are the resources that weir mirrors only if configured to or for sustained demand, and the temporary CRD.
 var unmirrored = []string{"secrets", "leases", "events", transientKind.plural}

@@ -168,7 +168,7 @@ func TestDoctorNamesEachMistake(t *testing.T) {
 		"--tls-cert-file", pki("server.crt"), "--tls-private-key-file", pki("server.key"), "--server-name", "localhost,weir.weir.svc")...)
 	wrong.expect(t, "error", "podz can be mirrored", `did you mean "pods"?`)
 	wrong.expect(t, "error", "componentstatuses can be mirrored", "cannot be listed and watched")
-	wrong.expect(t, "warning", "events can be mirrored", "passes its reads through")
+	wrong.expect(t, "success", "events can be mirrored", "")
 	wrong.expect(t, "error", "--tls-cert-file has the names", "not valid for weir.weir.svc;")
 	wrong.expect(t, "error", "accepts weir as a front proxy", "--requestheader-allowed-names")
 	wrong.expect(t, "error", "trusts every CA in --client-ca-file", "lacks 1 of 1")

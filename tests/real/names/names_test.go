@@ -83,14 +83,11 @@ func TestMirrorAndAuditTakeKubectlsNames(t *testing.T) {
 		for path, want := range map[string]string{
 			"/api/v1/pods": "mirror", "/apis/apps/v1/deployments": "mirror", "/api/v1/secrets": "mirror", pumps: "mirror",
 			"/apis/" + group + "/v1/tanks": "mirror", "/apis/autoscaling/v1/horizontalpodautoscalers": "mirror",
-			"/api/v1/events": "passed; not mirrored", "/api/v1/services": "passed; not mirrored",
+			"/api/v1/events": "mirror", "/api/v1/services": "passed; not mirrored",
 		} {
 			if got := through.answeredBy(t, path); got != want {
 				t.Errorf("%s is answered by %q, want %q", path, got, want)
 			}
-		}
-		if lines := through.logLines(t, "cannot serve events exactly"); len(lines) != 1 {
-			t.Errorf("want one warning about events, got %q", lines)
 		}
 		wait.Eventually(t, "secrets and pumps are audited, and pods are not", timeout, func() error {
 			log, err := os.ReadFile(auditLog)

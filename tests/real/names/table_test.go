@@ -90,7 +90,7 @@ func TestBuiltInAllowsAllThatIsMirroredOnDemand(t *testing.T) {
 	t.Parallel()
 	var want []string
 	for _, r := range builtIn(t) {
-		if canWatch(r) && !slices.Contains([]string{"events", "leases", "secrets"}, r.Name) {
+		if canWatch(r) && !slices.Contains([]string{"leases", "secrets"}, r.Name) {
 			want = append(want, r.Name+"."+r.Group)
 		}
 	}
