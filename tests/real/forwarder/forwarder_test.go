@@ -51,6 +51,8 @@ func startWithIntervals(
 	for old, replacement := range map[string]string{
 		"inter 15s fastinter 2s downinter 10s": intervals,
 		"timeout resolve 10s":                  "timeout resolve 50ms\n  hold valid 50ms\n  hold nx 50ms",
+		"srvtcpka-idle 30s":                    "srvtcpka-idle 1s",
+		"srvtcpka-intvl 5s":                    "srvtcpka-intvl 1s",
 		"listen api":                           "listen api\n  option log-health-checks",
 		"parse-resolv-conf":                    "nameserver test " + names.LocalAddr().String(),
 	} {
@@ -214,11 +216,7 @@ func TestTheFallbackUsesTheHostsFileWhateverDNSSays(t *testing.T) {
 	t.Parallel()
 	identity, names := newIdentity(t, apiserverName), newNameServer(t)
 	weir, apiserver := listen(t, "weir", "127.0.0.1:0", identity), listen(t, "apiserver", "127.0.0.1:0", identity)
-	// On a machine with IPv6, the C library may prefer ::1 for localhost.
-	if probe, err := net.Listen("tcp", "[::1]:0"); err == nil {
-		probe.Close()
-		listen(t, "apiserver", "[::1]:"+apiserver.port(), identity)
-	}
+	// On a machine with IPv6, the C library may prefer ::1 for localhost, where the apiserver does not listen.
 	weir.behavior.Store(&behavior{identity, http.StatusBadGateway})
 	f := start(t, weir, identity.chain, "localhost:"+apiserver.port(), names)
 	f.awaitLog(t, `api/weir is DOWN`)
@@ -233,6 +231,26 @@ func TestTheFallbackUsesTheHostsFileWhateverDNSSays(t *testing.T) {
 	names.set()
 	f.awaitLog(t, `(?s)administratively READY.*fallback/apiserver\d [^\n]*maintenance`)
 	f.assertServer(t, "apiserver")
+}
+
+func TestTheFallbackReachesAnIPv6Address(t *testing.T) {
+	t.Parallel()
+	probe, err := net.Listen("tcp", "[::1]:0")
+	if err != nil {
+		t.Skip("this machine has no IPv6")
+	}
+	probe.Close()
+	identity := newIdentity(t, apiserverName)
+	apiserver := listen(t, "apiserver", "[::1]:0", identity)
+	start(t, brokenWeir(t, identity), identity.chain, apiserver.address, newNameServer(t)).awaitServer(t, "apiserver")
+}
+
+func TestAServerThatVanishesEndsItsClientsConnections(t *testing.T) {
+	t.Parallel()
+	n := newNode(t, rareChecks)
+	n.weir.dropOpenConnections(t)
+	assertEnded(t, n.open)
+	n.assertNeverLeft(t)
 }
 
 func TestTheFallbackUsesEveryAddressOfTheNameButADeadOne(t *testing.T) {

@@ -143,6 +143,43 @@ func TestClientsLeaveAWeirThatIsCutOffIfOneAddressOfTheApiserverResponds(t *test
 	f.awaitLeaving(t, "weir cannot reach the apiserver")
 }
 
+// The C library knows localhost, whose address drops packets. One probe that fails would delay the move by four checks.
+func TestTheProbeTriesADeadAddressOnlyOnce(t *testing.T) {
+	t.Parallel()
+	identity, names := newIdentity(t, apiserverName), newNameServer(t)
+	weir, lost := listen(t, "weir", "127.0.0.1:0", identity), listen(t, "lost", "127.0.0.1:0", identity)
+	lost.dropDials(t, 100)
+	listen(t, "apiserver", "127.0.0.14:"+lost.port(), identity)
+	names.set("127.0.0.1", "127.0.0.14")
+	f := start(t, weir, identity.chain, "localhost:"+lost.port(), names)
+	f.awaitLog(t, `(?s)(probe/apiserver\d administratively READY.*){2}`)
+	f.settle(t)
+
+	weir.setStatus(http.StatusServiceUnavailable)
+	f.awaitLeaving(t, "weir cannot reach the apiserver")
+	log, err := os.ReadFile(f.process.Log)
+	check(t, err)
+	if _, after, _ := strings.Cut(string(log[f.logStart:]), "weir cannot reach"); strings.Contains(after, "api/weir succeeded") {
+		t.Error("a probe took the dead address for an outage")
+	}
+}
+
+func TestClientsLeaveAWeirThatIsCutOffIfOnlyTheHostsFileHasTheApiserver(t *testing.T) {
+	t.Parallel()
+	for name, addresses := range map[string][]string{"no name in DNS": nil, "another address in DNS": {"127.0.0.4"}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			identity, names := newIdentity(t, apiserverName), newNameServer(t)
+			weir, apiserver := listen(t, "weir", "127.0.0.1:0", identity), listen(t, "apiserver", "127.0.0.1:0", identity)
+			names.set(addresses...)
+			f := start(t, weir, identity.chain, "localhost:"+apiserver.port(), names)
+			f.settle(t)
+			weir.setStatus(http.StatusServiceUnavailable)
+			f.awaitLeaving(t, "weir cannot reach the apiserver")
+		})
+	}
+}
+
 func TestASlowApiserverSendsNoClientBackToAWeirThatIsCutOff(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, quickChecks)
@@ -173,6 +210,11 @@ func TestClientsLeaveABrokenWeirEvenIfTheApiserverFailsItsProbe(t *testing.T) {
 			n.awaitLeaving(t, fault.reason)
 			assertEnded(t, n.open)
 			n.assertServer(t, "apiserver")
+			log, err := os.ReadFile(n.process.Log)
+			check(t, err)
+			if strings.Contains(string(log), "certificate") != (name == "serving certificate") {
+				t.Error("the log gives a wrong reason")
+			}
 		})
 	}
 }
@@ -193,6 +235,15 @@ func TestClientsStayWithWeirWhileHalfOfTheDialsFail(t *testing.T) {
 		})
 	}
 	dials.Wait()
+	n.assertNeverLeft(t)
+}
+
+// With one attempt a check, three checks in a row would fail within these 30 with a chance of nine in ten.
+func TestTheCheckRetriesADialAsTheClientsDo(t *testing.T) {
+	t.Parallel()
+	n := newNode(t, quickChecks)
+	n.weir.dropDials(t, 50)
+	n.weir.awaitChecks(t, 30)
 	n.assertNeverLeft(t)
 }
 

@@ -8,13 +8,16 @@ import (
 	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
 	"log"
 	"math"
 	"net"
 	"net/http"
+	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -58,6 +61,8 @@ type server struct {
 	behavior atomic.Pointer[behavior]
 	stop     func()
 	socket   *net.TCPListener
+	// open has the accepted connections as its keys.
+	open sync.Map
 	// checks counts the requests for /livez, and onCheck sees each before its response.
 	checks  atomic.Int64
 	onCheck atomic.Pointer[func(*http.Request)]
@@ -95,6 +100,11 @@ func listen(t *testing.T, name, address string, identity identity) *server {
 		w.(http.Flusher).Flush()
 		<-r.Context().Done()
 	})}
+	running.ConnState = func(connection net.Conn, state http.ConnState) {
+		if state == http.StateNew {
+			s.open.Store(connection.(struct{ net.Conn }).Conn.(*tls.Conn).NetConn(), nil)
+		}
+	}
 	go running.Serve(onlyTLS{listener})
 	s.stop = func() { running.Close() }
 	t.Cleanup(s.stop)
@@ -147,13 +157,32 @@ func (s *server) dropDials(t *testing.T, percent uint32) {
 		{Code: unix.BPF_RET | unix.BPF_K, K: 0},
 		{Code: unix.BPF_RET | unix.BPF_K, K: math.MaxUint32},
 	}
-	raw, err := s.socket.SyscallConn()
-	check(t, err)
-	check(t, raw.Control(func(fd uintptr) {
+	check(t, attachFilter(s.socket, program))
+}
+
+// dropOpenConnections drops all packets of the connections so far, as a machine does that has lost its power.
+func (s *server) dropOpenConnections(t *testing.T) {
+	t.Helper()
+	for key := range s.open.Range {
+		// The server's own keepalives would show the forwarder that it lives.
+		connection := key.(*net.TCPConn)
+		err := errors.Join(connection.SetKeepAlive(false), attachFilter(connection, []unix.SockFilter{{Code: unix.BPF_RET | unix.BPF_K, K: 0}}))
+		if !errors.Is(err, net.ErrClosed) {
+			check(t, err)
+		}
+	}
+}
+
+func attachFilter(socket syscall.Conn, program []unix.SockFilter) error {
+	raw, err := socket.SyscallConn()
+	if err != nil {
+		return err
+	}
+	controlErr := raw.Control(func(fd uintptr) {
 		filter := unix.SockFprog{Len: uint16(len(program)), Filter: &program[0]}
 		err = unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &filter)
-	}))
-	check(t, err)
+	})
+	return errors.Join(controlErr, err)
 }
 
 func (s *server) port() string {
