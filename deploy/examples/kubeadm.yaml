@@ -1,5 +1,5 @@
 # A kubeadm cluster whose kubelets and kube-proxy read from weir.
-# These values move no node. For that, follow docs/guides/kube-proxy.md and docs/guides/kubelets.md.
+# These values move no node. docs/guides/kubeadm.md installs them, and then moves the nodes.
 
 image:
   repository: registry.example.com/weir
@@ -14,21 +14,12 @@ serve:
 #   client-ca.crt  ca.crt
 #   tls.crt        front-proxy-client.crt
 #   tls.key        front-proxy-client.key
-# The certificate lasts a year, and kubeadm does not renew the Secret. docs/guides/kubelets.md has the command.
+# The certificate lasts a year, and kubeadm does not renew the Secret. docs/guides/kubeadm.md has the commands.
 clientCertificates:
   secretName: weir-front-proxy
 
-# The alert WeirCertificateExpiring warns 30 days before that certificate expires. Both values need the Prometheus operator, and
-# the label weir.dev/reads-metrics=true on Prometheus's namespace. Without the operator the installation fails: remove this
-# block, and load deploy/chart/files/alerts.yaml into your own monitoring.
-monitoring:
-  serviceMonitor:
-    enabled: true
-    # kube-prometheus-stack selects only objects with the name of its own Helm release. Put that name into both labels.
-    labels: {release: kube-prometheus-stack}
-  alerts:
-    enabled: true
-    labels: {release: kube-prometheus-stack}
+# The alert WeirCertificateExpiring warns 30 days before that certificate expires. With the Prometheus operator, copy the block
+# `monitoring` of sharded.yaml. Otherwise load deploy/chart/files/alerts.yaml into your own monitoring.
 
 # The front-proxy key can act as any user, so keep it on the nodes that have it anyway. They need room for weir's memory.
 pods:

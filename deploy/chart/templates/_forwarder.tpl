@@ -54,6 +54,23 @@ metadata:
     {{- include "weir.keep" . | nindent 4 }}
 {{- end }}
 
+{{/* A file without its comments, whose changes then restart no forwarder. */}}
+{{- define "weir.withoutComments" -}}
+{{ regexReplaceAll "(?m)^ *(#.*)?\n" . "" }}
+{{- end }}
+
+{{/* The script that moves a kubelet. deploy/node-script.sh writes the same. Takes a dict with root and ca. */}}
+{{- define "weir.nodeScript" -}}
+{{- $settings := list }}
+{{- range $name, $value := dict
+  "weir" (include "weir.forwarderTarget" .root) "weir_ca" .ca "image" .root.Values.forwarder.image
+  "haproxy_cfg" (.root.Files.Get "files/haproxy.cfg" | include "weir.withoutComments")
+  "forwarder_pod" (.root.Files.Get "files/forwarder-pod.yaml" | include "weir.withoutComments") }}
+{{- $settings = append $settings (printf "%s='%s'" $name (trim $value | replace "'" "'\\''")) }}
+{{- end }}
+{{- .root.Files.Get "files/weir-node.sh" | replace "#SETTINGS#" (join "\n" $settings) }}
+{{- end }}
+
 {{/* Takes a dict with root and ca, weir's CAs. */}}
 {{- define "weir.forwarder" -}}
 {{- $values := .root.Values.forwarder }}
@@ -71,6 +88,8 @@ data:
     {{- trim .ca | nindent 4 }}
   haproxy.cfg: |
     {{- trim $config | nindent 4 }}
+  weir-node.sh: |
+    {{- include "weir.nodeScript" . | trim | nindent 4 }}
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -118,7 +137,7 @@ spec:
       annotations:
         # Without the comments, and without the CAs: a forwarder that trusted a new CA before its clients do would cut
         # them off, whereas one that lacks it only falls back.
-        weir.dev/config: {{ regexReplaceAll "(?m)^ *(#.*)?\n" $config "" | sha256sum | quote }}
+        weir.dev/config: {{ include "weir.withoutComments" $config | sha256sum | quote }}
     spec:
       hostNetwork: true
       dnsPolicy: Default

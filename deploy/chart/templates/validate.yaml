@@ -71,6 +71,16 @@
 {{- end }}
 {{- end }}
 
+{{- /* Without the Secret, the pods would only stay in ContainerCreating. `helm template` cannot look for it. */}}
+{{- if and .Values.clientCertificates.secretName (lookup "v1" "Namespace" "" "kube-system") }}
+{{- $name := .Values.clientCertificates.secretName }}
+{{- $data := (lookup "v1" "Secret" .Release.Namespace $name).data | default dict }}
+{{- if not (and (get $data "client-ca.crt") (get $data "tls.crt") (get $data "tls.key")) }}
+{{- $files := "--from-file client-ca.crt=/etc/kubernetes/pki/ca.crt --from-file tls.crt=/etc/kubernetes/pki/front-proxy-client.crt --from-file tls.key=/etc/kubernetes/pki/front-proxy-client.key" }}
+{{- fail (printf "clientCertificates.secretName: the namespace %s has no Secret %s with the keys client-ca.crt, tls.crt and tls.key. Create the namespace, and on a control plane node of kubeadm run: kubectl --namespace %[1]s create secret generic %[2]s %s" .Release.Namespace $name $files) }}
+{{- end }}
+{{- end }}
+
 {{- if and .Values.service.nodePort (eq .Values.service.type "ClusterIP") }}
 {{- fail "service.nodePort needs service.type NodePort or LoadBalancer." }}
 {{- end }}

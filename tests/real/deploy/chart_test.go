@@ -118,7 +118,7 @@ func TestTheExampleValuesRender(t *testing.T) {
 	}{
 		"managed": {wanted: []string{"--preload=pods:protobuf", "cert-manager.io"}},
 		"kubeadm": {args: []string{fromCluster}, wanted: []string{
-			"--client-ca-file=", "--upstream-authorizers=Node,RBAC", "kind: DaemonSet", "kind: ServiceMonitor", "WeirCertificateExpiring",
+			"--client-ca-file=", "--upstream-authorizers=Node,RBAC", "kind: DaemonSet", "weir-node.sh",
 		}},
 		"sharded": {wanted: []string{"--shards=4", "--drain=120s", "kind: PrometheusRule", "release: kube-prometheus-stack"}},
 	} {

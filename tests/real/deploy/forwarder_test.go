@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"os"
+	"os/exec"
 	"path/filepath"
 	"reflect"
 	"slices"
@@ -103,7 +105,7 @@ func TestOtherValuesAndANewCARestartNoForwarder(t *testing.T) {
 
 func TestTheStaticPodIsTheChartsForwarder(t *testing.T) {
 	t.Parallel()
-	static := all[corev1.Pod](parse(t, must(manual.Read("deploy/forwarder-pod.yaml"))(t)))[0].Spec
+	static := all[corev1.Pod](parse(t, must(manual.Read("deploy/chart/files/forwarder-pod.yaml"))(t)))[0].Spec
 	chart := forwarderPod(t, render(t, namespace, withForwarder)).Spec
 	own, other := variables(static), variables(chart)
 	if own["LISTEN"] == other["LISTEN"] || !slices.Equal(slices.Sorted(maps.Keys(own)), slices.Sorted(maps.Keys(other))) {
@@ -116,6 +118,30 @@ func TestTheStaticPodIsTheChartsForwarder(t *testing.T) {
 	if !reflect.DeepEqual(static.Containers, chart.Containers) || !reflect.DeepEqual(static.SecurityContext, chart.SecurityContext) {
 		t.Errorf("the static pod is %v\nand the chart's %v", static, chart)
 	}
+}
+
+// The package forwarder runs the script of deploy/node-script.sh.
+func TestTheChartWritesTheSameScriptAsNodeScript(t *testing.T) {
+	t.Parallel()
+	const image = "weir.test/it's:1"
+	files := named[corev1.ConfigMap](t, render(t, namespace, withForwarder, "--set=forwarder.image="+image), "weir-forwarder").Data
+	ca := filepath.Join(t.TempDir(), "ca.crt")
+	if err := os.WriteFile(ca, []byte(files["weir-ca.crt"]), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	wanted := must(exec.Command(inCheckout(t, "deploy/node-script.sh"), "10.0.0.77:443", ca, image).Output())(t)
+	if files["weir-node.sh"] != string(wanted) {
+		t.Errorf("the chart writes\n%s\nand not\n%s", files["weir-node.sh"], wanted)
+	}
+}
+
+func TestAMissingFrontProxySecretIsExplained(t *testing.T) {
+	t.Parallel()
+	const withSecret = "--set=clientCertificates.secretName=front-proxy"
+	r := newRelease(t, "no-secret", "deploy/chart", routingOff)
+	r.try(t, "kubectl --namespace no-secret create secret generic front-proxy --from-file client-ca.crt=", withSecret)
+	r.provideSecret(t, "front-proxy")
+	r.try(t, "with the keys client-ca.crt, tls.crt and tls.key", withSecret)
 }
 
 const kubeProxyConfig = `{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "kube-proxy", "namespace": "kube-system"},

@@ -1,5 +1,5 @@
-// Package forwarder runs the chart's haproxy.cfg between stand-in servers. haproxy must be on PATH. The package nodes runs it
-// as a pod, with weir and kube-proxy.
+// Package forwarder runs the chart's haproxy.cfg and weir-node.sh between stand-in servers. haproxy must be on PATH. The
+// package nodes runs both on real nodes.
 package forwarder
 
 import (
