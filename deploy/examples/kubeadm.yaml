@@ -35,7 +35,8 @@ preload:
   - configmaps:protobuf
 
 localAuthorization:
-  # kubeadm's default, which weir cannot see by itself before Kubernetes 1.36. Remove it if you have changed the authorizers.
+  # kubeadm's default, which weir cannot see by itself before Kubernetes 1.36. Where /flagz shows other authorizers, weir
+  # goes by those. Remove it if you have changed the authorizers.
   authorizers: Node,RBAC
 
 service:

@@ -5,11 +5,9 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 {{ include "weir.clusterMetadata" $role }}
 rules:
-  {{- if eq .Values.localAuthorization.authorizers "auto" }}
   # Shows whether the apiserver's authorizers begin with Node and RBAC.
   - nonResourceURLs: ["/flagz"]
     verbs: ["get"]
-  {{- end }}
   # Shows that a pod-bound token is still valid, without asking the apiserver.
   - apiGroups: [""]
     resources: ["serviceaccounts"]

@@ -19,7 +19,7 @@ func TestOptionalPermissionsFollowTheValues(t *testing.T) {
 		"clientCertificates.secretName=a":                       reviews + flagz + accounts,
 		"serve.extraArgs={--client-ca-file=a}":                  reviews + flagz + accounts,
 		"topology=sharded,proxy.extraArgs={--client-ca-file,a}": reviews + flagz + accounts,
-		"localAuthorization.authorizers=RBAC":                   accounts,
+		"localAuthorization.authorizers=RBAC":                   flagz + accounts,
 		"localAuthorization.authorizers=none":                   "",
 	} {
 		text := must(template(t, namespace, "--set", set))(t)
