@@ -90,11 +90,11 @@ func (f *forwarded) testMove(t *testing.T) {
 	awaitSettled(t)
 	f.assertAtWeir(t, 0)
 
-	sh(t, "NODE=node1\n"+block(t, kubeProxyGuide, "OnDelete"))
+	sh(t, "NODE=node1\n"+block(t, kubeadmGuide, "OnDelete"))
 	f.assertAtWeir(t, 1)
 	assertContains(t, follow(t, kubeProxyGuide, "weir doctor"), "‼ 1 of 2 nodes read from weir", "these do not: node2")
 
-	follow(t, kubeProxyGuide, `"RollingUpdate"`)
+	follow(t, kubeadmGuide, `"RollingUpdate"`)
 	f.assertAtWeir(t, ownNodes)
 	assertContains(t, follow(t, kubeProxyGuide, "weir doctor"), "√ all nodes read from weir: 2 of 2", "No check failed.")
 }
@@ -172,8 +172,8 @@ func (f *forwarded) testUpgrade(t *testing.T, haproxy string) {
 
 // testColdStart has the kubelets behind weir too, on the nodes that run it.
 func (f *forwarded) testColdStart(t *testing.T) {
-	moveKubelets(t, sh(t, "kubectl --namespace weir get service weir --output 'jsonpath={.spec.clusterIP}:443'"),
-		sh(t, `kubectl --namespace weir get configmap weir-kubeconfig --output 'jsonpath={.data.ca\.crt}'`))
+	follow(t, kubeadmGuide, "> weir-node.sh")
+	moveKubelets(t)
 	withoutAPIServer(t, func() {
 		startKubelets := stopOnNodes(t, "kubelet")
 		for _, node := range f.nodes {
@@ -207,7 +207,7 @@ func (f *forwarded) testUninstall(t *testing.T) {
 }
 
 func (f *forwarded) testMoveBack(t *testing.T) {
-	follow(t, kubeProxyGuide, "projected: null")
+	follow(t, kubeadmGuide, "projected: null")
 	follow(t, kubeProxyGuide, "delete daemonset")
 	await(t, "the end of the forwarder", func() error {
 		left := sh(t, inKubeSystem+"get pods,daemonsets,configmaps --output name"+forwarders)

@@ -34,6 +34,8 @@ type image struct {
 	program string
 	as      string
 	args    []string
+	// entrypoint replaces the program and args.
+	entrypoint []string
 	// files are further files of this machine, by their paths in the image.
 	files  map[string]string
 	asRoot bool
@@ -123,11 +125,15 @@ func (i image) write(path string) error {
 	if i.asRoot {
 		user = "0:0"
 	}
+	command := i.entrypoint
+	if command == nil {
+		command = append([]string{entrypoint}, i.args...)
+	}
 	layer, layerErr := archive(files)
 	config, configErr := json.Marshal(map[string]any{
 		"architecture": runtime.GOARCH,
 		"os":           "linux",
-		"config":       map[string]any{"User": user, "Entrypoint": append([]string{entrypoint}, i.args...), "Env": []string{"PATH=/usr/local/bin"}},
+		"config":       map[string]any{"User": user, "Entrypoint": command, "Env": []string{"PATH=/usr/local/bin"}},
 		"rootfs":       map[string]any{"type": "layers", "diff_ids": []string{fmt.Sprintf("sha256:%x", sha256.Sum256(layer))}},
 	})
 	manifest, manifestErr := json.Marshal([]map[string]any{

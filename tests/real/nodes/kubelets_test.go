@@ -44,7 +44,8 @@ func TestKubelets(t *testing.T) {
 	forecast := forecastShare(t, direct)
 
 	stop := startOnHost(t)
-	moveKubelets(t, hostAddress, sh(t, "cat "+ownDir+"/etc/kubernetes/pki/ca.crt"))
+	sh(t, fmt.Sprintf("WEIR=%s WEIR_CA=%s/etc/kubernetes/pki/ca.crt\n%s", hostAddress, ownDir, block(t, kubeletGuide, "node-script.sh")))
+	moveKubelets(t)
 	kubeletWork(t) // starts the mirrors
 	before := mirrorReads(t)
 	passed := kubeletWork(t)
@@ -69,16 +70,15 @@ func TestKubelets(t *testing.T) {
 	awaitHeartbeats(t)
 }
 
-// moveKubelets follows the guide on each node, and moves the kubelets back when the test ends.
-func moveKubelets(t *testing.T, address, ca string) {
+// moveKubelets runs the shell's weir-node.sh on each node, and moves the kubelets back when the test ends.
+func moveKubelets(t *testing.T) {
 	t.Helper()
+	const systemctl = "systemctl() { echo > $2.stop; cat $2.stopped; }; export -f systemctl\n"
 	for _, node := range ownNodeList(t) {
-		sh(t, fmt.Sprintf("cp --recursive --no-preserve=mode %s/deploy %s", checkout, node.home()))
-		prelude := fmt.Sprintf("WEIR=%s WEIR_CA=weir-ca.crt NODE=%s; systemctl() { echo > $2.stop; cat $2.stopped; }\n", address, node.name)
+		sh(t, "install --mode 644 weir-node.sh "+node.home())
 		direct := node.sh(t, "cat /etc/kubernetes/kubelet.conf")
-		node.sh(t, prelude+"echo '"+ca+"' > $WEIR_CA\n"+block(t, kubeletGuide, "set-cluster"))
 		t.Cleanup(func() {
-			node.sh(t, prelude+block(t, kubeletGuide, "rm -r"))
+			node.sh(t, systemctl+"bash weir-node.sh back")
 			if restored := node.sh(t, "cat /etc/kubernetes/kubelet.conf"); restored != direct {
 				t.Errorf("the kubeconfig of %s was not restored", node.name)
 			}
@@ -87,10 +87,7 @@ func moveKubelets(t *testing.T, address, ca string) {
 				return errorUnless(apierrors.IsNotFound(err), "it is there: %v", err)
 			})
 		})
-		await(t, "a mirror's response on "+node.name, func() error {
-			_, err := node.run(prelude + block(t, kubeletGuide, "spec.nodeName"))
-			return err
-		})
+		assertContains(t, node.sh(t, systemctl+"bash weir-node.sh move"), "moved: ")
 	}
 }
 

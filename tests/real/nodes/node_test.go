@@ -21,13 +21,17 @@ type ownNode struct {
 func ownNodeList(t *testing.T) (nodes []ownNode) {
 	t.Helper()
 	for n := 1; n <= ownNodes; n++ {
-		node := ownNode{name: fmt.Sprint("node", n)}
-		pid, err := listenerPID(filepath.Join(node.home(), "containerd.sock"))
+		node, err := findNode(n)
 		check(t, err)
-		node.pid = pid
 		nodes = append(nodes, node)
 	}
 	return nodes
+}
+
+func findNode(number int) (node ownNode, err error) {
+	node.name = fmt.Sprint("node", number)
+	node.pid, err = listenerPID(filepath.Join(node.home(), "containerd.sock"))
+	return node, err
 }
 
 // listenerPID asks the kernel, since a process of the cluster knows only its number in the cluster's own namespace.
@@ -53,7 +57,7 @@ func (n ownNode) home() string { return filepath.Join(ownDir, n.name) }
 
 // run runs a script as the node's root, in its directory.
 func (n ownNode) run(script string) (string, error) {
-	out, err := shell.Command("nsenter", "--target", strconv.Itoa(n.pid), "--user", "--mount", "--net", "--pid", "--wd",
+	out, err := shell.Command("nsenter", "--target", strconv.Itoa(n.pid), "--user", "--mount", "--net", "--uts", "--pid", "--wd",
 		"env", "HOME="+n.home(), "bash", "-euo", "pipefail", "-c", script).CombinedOutput()
 	if err != nil {
 		err = errors.Join(err, fmt.Errorf("on %s:\n%s\n%s", n.name, script, out))

@@ -40,9 +40,11 @@ func rerunInOwnCluster() error {
 	if err != nil {
 		return err
 	}
-	clients, err := installed("nodes/clients/install.sh")
-	if err != nil {
-		return err
+	var clients string
+	if !isKubeadm {
+		if clients, err = installed("nodes/clients/install.sh"); err != nil {
+			return err
+		}
 	}
 	dir, err := os.MkdirTemp("", "weir-nodes-")
 	if err != nil {
@@ -112,6 +114,9 @@ func startCluster(dir, tools string) (*exec.Cmd, error) {
 
 	ids := []syscall.SysProcIDMap{{ContainerID: 0, HostID: firstHostID, Size: mappedIDs}}
 	first := exec.Command("bash", "control-plane.sh", tools, strconv.Itoa(ownNodes))
+	if isKubeadm {
+		first = exec.Command("bash", "machines.sh", tools, strconv.Itoa(kubeadmNodes))
+	}
 	first.Dir, first.Env, first.Stdout, first.Stderr = dir, []string{}, log, log
 	first.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags: syscall.CLONE_NEWUSER | syscall.CLONE_NEWNS | syscall.CLONE_NEWNET |
@@ -132,7 +137,7 @@ func awaitNodes(dir string, inside func(...string) *exec.Cmd) error {
 			return nil
 		}
 		time.Sleep(pollInterval)
-		if _, err := os.Stat(filepath.Join(dir, "started")); err != nil {
+		if _, err := os.Stat(filepath.Join(dir, "started")); err != nil || isKubeadm {
 			return err
 		}
 		if out, _ := inside("kubectl", "get", "nodes").CombinedOutput(); bytes.Count(out, []byte(" Ready ")) != ownNodes {

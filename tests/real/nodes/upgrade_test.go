@@ -52,8 +52,8 @@ func TestUpgradeKeepsForwardersOnWeir(t *testing.T) {
 	sh(t, fmt.Sprintf("helm upgrade weir %s --namespace weir --reuse-values --wait --set forwarder.enabled=true,forwarder.image=%s --set-string image.tag=%s",
 		chart, haproxy, cluster.ReleasedCommit))
 	awaitSettled(t)
-	sh(t, "NODE=node1\n"+block(t, kubeProxyGuide, "OnDelete"))
-	follow(t, kubeProxyGuide, `"RollingUpdate"`)
+	sh(t, "NODE=node1\n"+block(t, kubeadmGuide, "OnDelete"))
+	follow(t, kubeadmGuide, `"RollingUpdate"`)
 	f.assertAtWeir(t, ownNodes)
 
 	sh(t, "helm upgrade weir deploy/chart --namespace weir --reset-then-reuse-values --wait --set image.tag=local")

@@ -65,6 +65,8 @@ const (
 	sharedGetsTest  = "^TestFrequentConsistentGets$"
 	wholeFaultsTest = "^TestFaults$"
 	wholeFleetTest  = "^TestFleet$"
+	scriptTests     = "^TestScript"
+	kubeadmTest     = "^TestKubeadm$"
 )
 
 // The needs of a whole cluster.
@@ -99,7 +101,8 @@ var gatePlans = []plan{
 	{name: "generator", dir: "generator", seconds: 30, waits: true, needsWeir: true},
 	{name: "inputs", dir: "inputs", seconds: 20, needsWeir: true},
 	{name: "deploy", dir: "deploy", seconds: 79, needs: []*tool{helm, promtool}},
-	{name: "forwarder", dir: "forwarder", waits: true, threads: "12", needs: []*tool{haproxy}},
+	{name: "forwarder", dir: "forwarder", waits: true, threads: "12", skip: scriptTests, needs: []*tool{haproxy}},
+	{name: "node-script", dir: "forwarder", seconds: 60, waits: true, threads: "8", only: scriptTests, needs: []*tool{haproxy}},
 
 	{name: "ruff", command: []string{"tests/ruff.sh"}, needs: []*tool{python}},
 	{name: "macos", seconds: 110, command: []string{"tests/macos.sh"}, needs: []*tool{minimumRust}},
@@ -152,7 +155,8 @@ var longPlans = []plan{
 	{name: "inputs", dir: "inputs", seconds: 69, needsWeir: true},
 	{name: "cluster", dir: "cluster", seconds: 82},
 	{name: "faulty", dir: "faulty", seconds: 445, needs: []*tool{python}},
-	{name: "nodes", dir: "nodes", seconds: 3400, needs: []*tool{helm, haproxy, realNodes}, needsWeir: true},
+	{name: "nodes", dir: "nodes", seconds: 3400, skip: kubeadmTest, needs: []*tool{helm, haproxy, realNodes}, needsWeir: true},
+	{name: "kubeadm", dir: "nodes", env: []string{"WEIR_CLUSTER=kubeadm"}, only: kubeadmTest, needs: []*tool{helm, haproxy, openssl, realNodes}, needsWeir: true},
 	{name: "released", dir: "released", needs: []*tool{git}, needsWeir: true},
 	{name: "release", dir: "quickstart", seconds: 900, only: releaseTest, needs: []*tool{git, helm, skopeo, buildah}, needsWeir: true},
 	// It mounts, which not every machine of CI allows, so it has no seconds.

@@ -2,35 +2,8 @@
 # The first process of the cluster: control-plane.sh TOOLS NODES, in the cluster's directory and in new namespaces.
 # It starts the control plane, DNS and the nodes, and ends when stdin closes. The kernel then ends all other processes.
 set -euo pipefail
-export dir=$PWD tools=$1 HOME=$PWD KUBECONFIG=$PWD/admin.conf
-export PATH=$tools/conda/bin:$tools/debian/usr/bin:$tools/debian/usr/sbin:/usr/sbin:/usr/bin:/sbin:/bin
-nodes=$2 host=192.0.2.1 pki=/etc/kubernetes/pki
-LD_LIBRARY_PATH=$(printf '%s:' "$tools"/debian/{usr/,}lib/*-linux-gnu)
-export LD_LIBRARY_PATH=${LD_LIBRARY_PATH%:}
-
-# As the first process of its PID namespace, it cannot be the shell of a host that it would reconfigure.
-[ $$ = 1 ] || { echo "control-plane.sh must run in namespaces of its own" >&2; exit 1; }
-
-hostname control
-mount -t proc proc /proc
-mount -t tmpfs none /run
-# kubeadm writes to /etc. The files that only the host's root may read are not needed.
-cp -r /etc etc 2> /dev/null || true
-rm -rf etc/kubernetes
-mount --bind etc /etc
-
-# The network has no way out.
-ip link set lo up
-ip link add lan type bridge
-ip address add $host/24 dev lan
-ip link set lan up
-# The nodes know the apiserver by a name that DNS lacks, as in many clusters of kubeadm.
-printf '%s\n' '127.0.0.1 localhost' "$host control" > /etc/hosts
-ip route add default dev lan
-echo 1 > /proc/sys/net/ipv4/ip_forward
-
-# The tests change the firewall, and lack this script's paths.
-echo "LD_LIBRARY_PATH=$LD_LIBRARY_PATH exec $(command -v nft)" '"$@"' > nft.sh
+. ./network.sh
+pki=/etc/kubernetes/pki
 
 # restartable PROGRAM ARGUMENTS...: a line in the pipe PROGRAM.stop ends it, and one in PROGRAM.stopped starts it again.
 restartable() {
@@ -97,10 +70,7 @@ for n in $(seq "$nodes"); do
   phase kubeconfig kubelet --node-name "node$n" --kubeconfig-dir "$dir/node$n/kubernetes"
   sed -i "s/$host:6443/control:6443/" "node$n/kubernetes/kubelet.conf"
   sed "s/$host:6443/control:6443/" admin.conf > "node$n/kube-proxy.conf"
-  ip netns add "node$n"
-  ip link add "node$n" type veth peer name eth0 netns "node$n"
-  ip link set "node$n" master lan up
-  ip route add "10.244.$n.0/24" via "192.0.2.1$n"
+  plug_in "$n"
   nsenter --net="/run/netns/node$n" unshare --mount --uts bash node.sh "$n" > "node$n/node.log" 2>&1 &
 done
 # The apiserver reaches a webhook's Service through the first node's kube-proxy.
