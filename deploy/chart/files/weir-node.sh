@@ -80,14 +80,16 @@ start_forwarder() {
   put "$(directory "$1")/weir-ca.crt" <<< "$weir_ca"
   pod "$@" | put "$(manifest "$1")"
   await "$start_limit" is_open "$1" || fail "the forwarder has not started within $start_limit s. The kubelet must run, read" \
-    "static pods from $etc/manifests, and be able to pull $image. See \`journalctl --unit kubelet\`.$(forwarder_log "$1")"
+    "static pods from $etc/manifests, and be able to pull $image. See \`journalctl --unit kubelet\`.$(forwarder_log)"
 }
 
-# The kubelet deletes the log together with the pod.
+# Prints the end of the newest forwarder's log, which the kubelet deletes together with the pod.
 forwarder_log() {
-  local lines
-  lines=$(cat /var/log/pods/kube-system_weir-kubelet-forwarder"$(suffix "$1")"-"${node:-*}"_*/haproxy/*.log 2> /dev/null | tail -n 5) || true
-  [[ -z $lines ]] || printf "\nThe forwarder's log ends with:\n%s" "$lines"
+  local log newest=
+  for log in /var/log/pods/kube-system_weir-kubelet-forwarder*/haproxy/*.log; do
+    [[ ! $log -nt $newest ]] || newest=$log
+  done
+  [[ ! -s $newest ]] || printf "\nThe forwarder's log ends with:\n%s" "$(tail -n 5 "$newest")"
 }
 
 # The kubelet's kubeconfigs.
@@ -154,7 +156,7 @@ try_fallback() {
     fail "the fallback cannot work, because $apiserver does not serve the name $server_name." \
       "A gateway may route by name, or the certificate may lack this name: $(last_error)"
   fail "the forwarder does not reach the apiserver at $apiserver, although this node does. HAProxy may be unable to resolve" \
-    "the name, or to use its abstract sockets: $error$(forwarder_log "$1")"
+    "the name, or to use its abstract sockets: $error$(forwarder_log)"
 }
 
 try_weir() {
@@ -163,7 +165,7 @@ try_weir() {
   read_lease --server "https://$weir" --tls-server-name "$server_name" ||
     fail "the kubelet's credentials cannot read through weir at $weir: $(last_error)"
   fail "the forwarder does not use weir at $weir, although this node reaches it. The round trip must take less than 200 ms," \
-    "and weir's certificate must come from the CA in this script.$(forwarder_log "$1")"
+    "and weir's certificate must come from the CA in this script.$(forwarder_log)"
 }
 
 # Removes the forwarders that kubelet.conf does not name. After an interruption, the running kubelet may still use such a one.

@@ -85,7 +85,7 @@ func logNodesOnFailure(t *testing.T) {
 }
 
 func (f *forwarded) testMove(t *testing.T) {
-	assertContains(t, follow(t, kubeProxyGuide, "--tls-server-name"), "ok")
+	assertContains(t, follow(t, kubeadmGuide, "--tls-server-name"), "ok")
 	follow(t, kubeProxyGuide, "helm upgrade")
 	awaitSettled(t)
 	f.assertAtWeir(t, 0)
