@@ -4,11 +4,13 @@ package forwarder
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net/http"
 	"os"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"weir.dev/tests/real/wait"
@@ -60,7 +62,7 @@ func (f forwarder) assertNeverLeft(t *testing.T) {
 	}
 }
 
-// isProbe tells the second step of weir's check from the hourly checks of the apiserver's addresses.
+// isProbe tells the last step of weir's check from the hourly checks of the apiserver's addresses.
 func isProbe(r *http.Request) bool { return r.Header.Get("Weir-Status") != "" }
 
 func TestTheCheckIsTheRequestThatWeirAnswersItself(t *testing.T) {
@@ -245,6 +247,26 @@ func TestTheCheckRetriesADialAsTheClientsDo(t *testing.T) {
 	n.weir.dropDials(t, 50)
 	n.weir.awaitChecks(t, 30)
 	n.assertNeverLeft(t)
+}
+
+// Dials that a Service refuses cost HAProxy a core, unless it makes them with TLS.
+func TestAWeirThatIsDownGetsOnlyDirectDials(t *testing.T) {
+	t.Parallel()
+	n := newNode(t, quickChecks)
+	n.weir.setStatus(http.StatusBadGateway)
+	n.awaitLeaving(t, "code: 502")
+	var requests atomic.Int64
+	n.weir.observeChecks(func(r *http.Request) {
+		if requests.Add(1); r.Header.Get("Weir-Dial") != "direct" {
+			t.Error("the check goes on after its direct request has failed")
+		}
+	})
+	wait.Eventually(t, "three checks", wait.Timeout, func() error {
+		if requests.Load() < 3 {
+			return errors.New("some are missing")
+		}
+		return nil
+	})
 }
 
 func TestOneConnectionFindsThatAllOfWeirIsLost(t *testing.T) {

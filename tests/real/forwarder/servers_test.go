@@ -116,7 +116,10 @@ func (s *server) respondToCheck(w http.ResponseWriter, r *http.Request) {
 		(*observe)(r)
 	}
 	status := s.behavior.Load().livez
-	s.checks.Add(1)
+	// While weir is down, each check begins with a further request.
+	if r.Header.Get("Weir-Dial") == "" {
+		s.checks.Add(1)
+	}
 	if status != hang {
 		w.WriteHeader(status)
 		return

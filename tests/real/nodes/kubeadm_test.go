@@ -96,6 +96,7 @@ func (r *kubeadmRun) testInstall(t *testing.T) {
 	r.copyCertificate(t)
 	r.follow(t, "helm install")
 	r.assertAtWeir(t, 0, 0)
+	assertContains(t, r.follow(t, "weir doctor"), "local authorization is on")
 }
 
 func (r *kubeadmRun) testMove(t *testing.T) {
