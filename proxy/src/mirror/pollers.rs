@@ -4,7 +4,7 @@
 //! each of their pods, and lose nothing by that wait. A person does, so only a user who keeps reading a namespace waits.
 //!
 //! `kubectl describe pods` keeps reading too, but sends one list after another. So a long wait that no other read of
-//! the user has shared earns direct reads.
+//! the user has shared earns direct reads, unless the user also polls with `NotOlderThan`, as Airflow does and kubectl does not.
 
 use std::num::NonZeroUsize;
 use std::sync::Arc;
@@ -60,8 +60,7 @@ impl Pollers {
         let now = Instant::now();
         let shared = self.0.lock().get_or_insert(key, Arc::default).clone();
         let mut reader = shared.lock();
-        reader.reads[0] = Some(now);
-        reader.reads.rotate_left(1);
+        reader.add_read(now);
         if reader.reads[0].is_none_or(|oldest| now - oldest > PERIOD) {
             (reader.credit, reader.earned) = (0, 0);
             return None;
@@ -73,6 +72,21 @@ impl Pollers {
         reader.has_shared = reader.waiting > 0;
         reader.waiting += 1;
         Some(PollerWait { reader: shared.clone(), started: now })
+    }
+
+    /// Records a `NotOlderThan` read that needs no proof.
+    pub(crate) fn record_poll(&self, key: u64) {
+        let shared = self.0.lock().get_or_insert(key, Arc::default).clone();
+        let mut reader = shared.lock();
+        reader.add_read(Instant::now());
+        (reader.credit, reader.earned) = (0, 0);
+    }
+}
+
+impl Reader {
+    fn add_read(&mut self, now: Instant) {
+        self.reads[0] = Some(now);
+        self.reads.rotate_left(1);
     }
 }
 
@@ -103,6 +117,19 @@ mod tests {
             assert_eq!(pollers.record(1).is_some(), waits);
         }
         assert!(pollers.record(2).is_none(), "another user or namespace");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_rare_consistent_reads_of_a_user_who_polls_always_wait() {
+        let pollers = Pollers::default();
+        for _ in 0..10 {
+            pollers.record_poll(1);
+            pollers.record_poll(1);
+            let wait = pollers.record(1).unwrap();
+            sleep(Duration::from_secs(1)).await;
+            drop(wait);
+            sleep(PERIOD / 2).await;
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -54,7 +54,13 @@ impl MirrorRead<'_> {
     /// The permit to send this list upstream. `None` if the mirror serves it, with or without a proof.
     pub(super) async fn direct_permit(&self, scope: &ReadScope, list: &ListIntent) -> Option<FallbackPermit> {
         let budget = &self.proxy.flow_control.direct;
-        if !budget.is_enabled() || scope.interest.shard.is_some() || !self.needs_proof(scope, &list.at) {
+        if !budget.is_enabled() || scope.interest.shard.is_some() {
+            return None;
+        }
+        if !self.needs_proof(scope, &list.at) {
+            if self.mirror.is_events() && matches!(list.at, ListAt::Latest(Freshness::NotOlderThan(_))) {
+                self.mirror.pollers().record_poll(poller_key(self.user(), scope));
+            }
             return None;
         }
         let user = self.user();
@@ -134,7 +140,7 @@ impl MirrorRead<'_> {
         if few <= MAX_DIRECT_OBJECTS {
             return Some(few);
         }
-        let Some(wait) = self.mirror.pollers().record(HASHER.hash_one((user, &scope.namespace))) else {
+        let Some(wait) = self.mirror.pollers().record(poller_key(user, scope)) else {
             return count(usize::MAX).await;
         };
         self.wait.get_or_init(|| wait);
@@ -167,4 +173,8 @@ impl MirrorRead<'_> {
         let everything = Arc::new(Interest::all_of(Scope { namespace: scope.namespace.clone(), name: None }));
         Some(shards.count_from(&everything, at, None, usize::MAX).await.ok()?.objects)
     }
+}
+
+fn poller_key(user: User, scope: &ReadScope) -> u64 {
+    HASHER.hash_one((user, &scope.namespace))
 }
