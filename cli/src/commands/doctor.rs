@@ -133,10 +133,8 @@ pub(crate) async fn doctor(arguments: DoctorArguments) -> Result<(), CliError> {
     let upstream_ca = upstream.as_ref().map(Upstream::ca_pem).unwrap_or_default();
     let mut certificate_checks =
         Files { own, upstream_ca, tls: &listen.tls, peers, server_names: &server_name }.check();
-    let mut local_checks = Vec::new();
-    let mut routing_checks = Vec::new();
+    let (mut local_checks, mut routing_checks, mut node_checks) = (Vec::new(), Vec::new(), Vec::new());
     let mut chart = Chart::default();
-    let mut node_checks = Vec::new();
     let session = match &upstream {
         Some(upstream) => Box::pin(apiserver::check(upstream, &mut report)).await,
         None => None,

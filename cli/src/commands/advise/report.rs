@@ -111,8 +111,9 @@ impl Report {
         let mut mirrored = mirrored(&rows);
         mirrored.retain(|resource| !resource.is_events());
         let mirrors_events = tally.has_demand_for_events();
-        let has_mirror =
-            |resource| if resource.is_events() { mirrors_events } else { mirrored.contains(resource) };
+        let has_mirror = |resource: &GroupResource| {
+            if resource.is_events() { mirrors_events } else { mirrored.contains(resource) }
+        };
         let mut report = Self {
             events: tally.events,
             unreadable: tally.unreadable,
