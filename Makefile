@@ -57,7 +57,7 @@ fuzz: ## each target of fuzz/ for a minute, or for WEIR_FUZZ_SECONDS
 
 bench: bench-offload bench-waits bench-defaults ## the three tables of docs/performance.md that follow the whole cluster's
 
-bench-cluster: build ## a whole cluster with real nodes, directly and through weir; needs root; updates docs/performance.md
+bench-cluster: build ## a whole cluster with hollow nodes, directly and through weir; needs root; updates docs/performance.md
 	$(BENCH) cluster
 
 bench-waits: build ## how long an ordinary client waits, directly and through weir; updates docs/performance.md

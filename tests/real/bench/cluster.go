@@ -73,7 +73,7 @@ func runCluster(ctx context.Context, s settings) error {
 	if err != nil {
 		return err
 	}
-	conditions := fmt.Sprintf("on %s; kube-apiserver %s, %d real nodes with %s pods.", hardware, version.GitVersion, c.Nodes, thousands(c.Pods()))
+	conditions := fmt.Sprintf("on %s; kube-apiserver %s, %d hollow nodes with %s pods.", hardware, version.GitVersion, c.Nodes, thousands(c.Pods()))
 	heading := fmt.Sprintf("`%s` %s", clusterCommand, conditions)
 	fmt.Printf("%s\nFilled in %.0f s; the logs are in %s.\n", heading, time.Since(began).Seconds(), c.Plane.Dir)
 	r := &clusterRun{settings: s, plan: plan, cluster: c}

@@ -29,7 +29,7 @@ const (
 	rolloutPhase = "rollout"
 	slicesPhase  = "slices"
 	outagePhase  = "outage"
-	// jobsPhase has turns of its own, on the real nodes.
+	// jobsPhase has turns of its own, on the hollow nodes.
 	jobsPhase = "jobs"
 )
 

@@ -17,7 +17,7 @@ const clusterCommand = "make bench-cluster"
 
 // clusterLoads are the titles of the phases, in the table's order.
 var clusterLoads = []struct{ phase, title string }{
-	{idlePhase, "idle"}, {rolloutPhase, "rollout"}, {restartPhase, "the real nodes restart"}, {outagePhase, "outage of the apiserver"},
+	{idlePhase, "idle"}, {rolloutPhase, "rollout"}, {restartPhase, "the hollow nodes restart"}, {outagePhase, "outage of the apiserver"},
 }
 
 type clusterRow struct {

@@ -7,13 +7,13 @@
 #   BENCH_PARTS='quiet|Table'  selects the rows of offload, defaults, events and scale by title (also VERSUS_ROWS)
 #   BENCH_PERCENT=100          scales the durations and counts, except those of waits, for a quick trial
 #   VERSUS_DOCUMENT=FILE       receives the figures, without verdicts, if all rows run at their default size
-# run.sh cluster: a whole cluster with real nodes, directly and through weir; needs root, haproxy, iproute2 and nftables
+# run.sh cluster: a whole cluster with hollow nodes, directly and through weir; needs root, haproxy, iproute2 and nftables
 #   WEIR_RELEASE=pinned        the apiserver of build.sh in place of the newest
-#   CLUSTER_NODES=100          the real nodes
+#   CLUSTER_NODES=100          the hollow nodes
 #   CLUSTER_SIZES=100,1000     the sizes in nodes; those beyond the real ones are listeners
 #   CLUSTER_SIDES=direct,weir,managed,runners   runners has only the phase jobs, which managed lacks
 #   CLUSTER_PHASES=restart,idle,rollout,slices,outage   runs these at every size, in place of each size's own
-#   CLUSTER_PHASES=jobs        runs only the jobs, which are always on the real nodes, and publishes their table
+#   CLUSTER_PHASES=jobs        runs only the jobs, which are always on the hollow nodes, and publishes their table
 #   CLUSTER_WEIRS=2            the processes of the side weir
 #   CLUSTER_UPDATE=1           publishes selected sizes, sides or phases too, and keeps the table's other rows
 #   CLUSTER_SCRAPES=DIR        an absolute path; receives the apiserver's metrics around each phase, and costs.tsv
