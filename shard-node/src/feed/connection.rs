@@ -40,11 +40,12 @@ pub(super) struct ListSummary {
 }
 
 impl FeedConnection {
-    /// Reads a complete list into the ring, fetching pages as subscribers make room. Calls `on_object` for
-    /// every object.
+    /// Reads a complete list into the ring, fetching pages as subscribers make room. It is exactly `at` that
+    /// revision, or else the newest. Calls `on_object` for every object.
     pub(super) async fn load_list(
         self,
         list: ListId,
+        at: Option<ResourceVersion>,
         on_object: impl FnMut(&Object),
     ) -> Result<ListSummary, ReadError> {
         let Self { connection, spec, feed, .. } = self.clone();
@@ -52,18 +53,20 @@ impl FeedConnection {
         tokio::select! {
             biased;
             never = feed.page_bytes.count_if_large(&connection, &spec) => match never {},
-            summary = self.read_pages(list, on_object) => summary,
+            summary = self.read_pages(list, at, on_object) => summary,
         }
     }
 
     async fn read_pages(
         self,
         list: ListId,
+        at: Option<ResourceVersion>,
         mut on_object: impl FnMut(&Object),
     ) -> Result<ListSummary, ReadError> {
         let Self { connection, spec, feed, timeout, definition } = self;
         let _listing = feed.health.on_list();
-        let mut pager = ListPager::start(&spec, list, feed.page_size.get());
+        let mut pager =
+            at.into_iter().fold(ListPager::start(&spec, list, feed.page_size.get()), ListPager::exactly);
         pager.page_bytes = Some(&feed.page_bytes);
         let mut retry = PageRetry::new(&connection, &spec, feed.with_ring(Ring::release));
         let mut objects = 0;

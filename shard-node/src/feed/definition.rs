@@ -246,9 +246,9 @@ impl ConfirmedWatch {
         Ok(None)
     }
 
-    /// Whether events have arrived that wait for their confirmation, or for the rest of their revision.
+    /// Whether a statement has arrived that waits for its confirmation.
     pub(super) fn is_holding(&self) -> bool {
-        !self.held.is_empty() || self.inner.has_open_revision()
+        !self.held.is_empty()
     }
 
     /// The watch may lag, so a get decides whether the definition has changed.

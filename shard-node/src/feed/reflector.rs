@@ -415,7 +415,7 @@ impl Reflector {
         // Collect separately, so that a failed list leaves no trace.
         let mut listed = HistoryEvidence::default();
         let ListSummary { revision: at, objects } =
-            context.load_list(id, |object| listed.on_listed(object)).await?;
+            context.load_list(id, None, |object| listed.on_listed(object)).await?;
         self.report_expiry(at);
         self.listed_at = at;
         self.is_relist_unusual = false;

@@ -81,6 +81,9 @@ pub(super) enum SideOutcome {
     Expired,
     /// It got 410 from etcd. Without a watch cache, a healthy watch stands still for as long as nothing changes.
     Compacted,
+    /// etcd has compacted the feed's position, so a late list is impossible. The next watch gets 410, and the feed then
+    /// lists for all subscribers.
+    ListCompacted,
     /// A subscriber knows of a history that the feed has missed.
     NewHistory(History),
     /// A subscriber holds objects that another apiserver release serialized.
@@ -168,7 +171,7 @@ impl SideRequests {
     }
 
     /// Drives the side requests until there is a result for the reflector. Cancel safe.
-    pub(super) async fn next(&mut self) -> Result<SideOutcome, ReadError> {
+    pub(super) async fn next(&mut self, has_watch_cache: bool) -> Result<SideOutcome, ReadError> {
         loop {
             let is_backfill_idle = self.backfill.is_none();
             let is_list_idle = self.late_list.is_none();
@@ -196,7 +199,7 @@ impl SideRequests {
                     if demand.rewritten {
                         return Ok(SideOutcome::ReleaseMismatch);
                     }
-                    self.start(demand);
+                    self.start(demand, has_watch_cache);
                 }
                 Some(result) = OptionFuture::from(catch_up) => match result {
                     Ok(Some(statement)) => {
@@ -209,7 +212,13 @@ impl SideRequests {
                     Ok(None) | Err(_) => self.catch_up = None,
                 },
                 Some(result) = OptionFuture::from(backfill) => self.on_backfill(result)?,
-                Some(result) = OptionFuture::from(self.late_list.as_mut()) => self.on_list(result)?,
+                Some(result) = OptionFuture::from(self.late_list.as_mut()) => {
+                    let is_compacted = result.as_ref().is_err_and(|error| error.code() == Some(410));
+                    self.on_list(result)?;
+                    if is_compacted && !has_watch_cache {
+                        return Ok(SideOutcome::ListCompacted);
+                    }
+                }
                 Some(result) = OptionFuture::from(self.revision_check.as_mut()) => {
                     self.on_revision_check(result)?;
                 }
@@ -217,13 +226,14 @@ impl SideRequests {
         }
     }
 
-    fn start(&mut self, demand: SubscriberDemand) {
+    fn start(&mut self, demand: SubscriberDemand, has_watch_cache: bool) {
         let SubscriberDemand { history: _, log, list, ahead, rewritten: _ } = demand;
         if let (Some(after), None) = (log, &self.backfill) {
             self.start_backfill(after);
         }
         if list && self.late_list.is_none() {
-            self.start_list();
+            // Without bookmarks, nothing would bring the other subscribers to a newer list's revision.
+            self.start_list(self.context.feed.position().filter(|_| !has_watch_cache));
         }
         if let Some(subscriber) = ahead {
             self.check_revision(subscriber, Duration::ZERO);
@@ -284,11 +294,11 @@ impl SideRequests {
         Ok(())
     }
 
-    fn start_list(&mut self) {
+    fn start_list(&mut self, at: Option<ResourceVersion>) {
         let id = ListId(rand::random());
         self.context.feed.update_ring(|ring| ring.begin_list(id));
         self.context.feed.counters().late_lists.inc();
-        self.late_list = Some(Box::pin(self.context.clone().load_list(id, |_| {})));
+        self.late_list = Some(Box::pin(self.context.clone().load_list(id, at, |_| {})));
     }
 
     fn on_list(&mut self, result: Result<ListSummary, ReadError>) -> Result<(), ReadError> {

@@ -99,7 +99,7 @@ impl Reflector {
                     self.on_redefined(side_requests, main.stream.inner).await;
                     return Ok(AfterWatch::Continue);
                 }
-                outcome = side_requests.next() => match outcome {
+                outcome = side_requests.next(self.has_watch_cache) => match outcome {
                     Ok(outcome) => {
                         if let Some(next) = self.on_side_outcome(&mut main, outcome)? {
                             return Ok(next);
@@ -118,7 +118,7 @@ impl Reflector {
                     if !main.stream.is_holding() {
                         return Ok(self.on_silence());
                     }
-                    // The watch is not silent: its events wait for their definition or their count.
+                    // The watch is not silent: its events wait for their definition, which has a timeout of its own.
                     main.silence = Silence::after(frontier);
                 }
             }
@@ -151,7 +151,9 @@ impl Reflector {
                 self.start_history(history);
                 return Ok(Some(AfterWatch::Reconnect));
             }
-            SideOutcome::ReleaseMismatch => return Ok(Some(AfterWatch::Continue)),
+            SideOutcome::ReleaseMismatch | SideOutcome::ListCompacted => {
+                return Ok(Some(AfterWatch::Continue));
+            }
         }
         Ok(None)
     }

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::{EVENTS, report_to, start};
+use super::{EVENTS, MANY, items, report_to, start};
+use crate::nodes::restarts::feed_node;
 use crate::stream::Event;
 use crate::world::{Topology, World};
 
@@ -49,5 +50,29 @@ async fn a_watch_that_has_silently_stopped_is_noticed_at_the_next_event() {
     while mirror.newest() < Some(missed) {
         assert!(hung.elapsed().as_secs() < 180);
         sleep(Duration::from_secs(1)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shard_that_has_lost_all_replicas_serves_again_without_a_new_event() {
+    for minutes in [0, 6] {
+        let world = start(1323, Topology::Nodes, |_| {}).await;
+        pass_minutes(&world, minutes).await;
+        world.touch_node();
+        let (fleet, feed) = (world.fleet(), feed_node(&world, &world.collection("events")));
+        let lost = (0..2).map(|shard| fleet.of_shard(shard)).find(|nodes| !nodes.contains(&feed)).unwrap();
+        for node in &lost {
+            fleet.kill(*node).await;
+        }
+        for node in &lost {
+            fleet.revive(*node).await;
+        }
+        fleet.ready().await;
+        sleep(Duration::from_secs(20)).await;
+        let list = world.client.get(&format!("{EVENTS}?resourceVersion=0")).await.assert_mirrored();
+        assert_eq!(items(&list), MANY, "after {minutes} minutes");
+        let mark = world.mark();
+        pass_minutes(&world, 12).await;
+        assert_eq!(lists(&world, mark), 0, "after {minutes} minutes");
     }
 }
