@@ -28,7 +28,7 @@ const (
 	// anHourOfEvents is what those jobs leave within the Events' time to live.
 	anHourOfEvents = int(time.Hour/jobInterval) * eventsOfPod
 	// jobsWarmUp lets the number of starting jobs settle, and each of three weirs see enough lists to start its mirror.
-	jobsWarmUp = 45 * time.Second
+	jobsWarmUp = 75 * time.Second
 	jobsTime   = time.Minute
 )
 

@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"math/rand/v2"
 	"net/http"
 	"sync/atomic"
 	"time"
@@ -78,6 +79,10 @@ func (r *jobRunners) stop() error {
 func (r *jobRunners) replaceJob(ctx context.Context, number int) error {
 	ctx, cancel := context.WithTimeout(ctx, startLimit)
 	defer cancel()
+	// Without this offset, all of GitLab Runner's polls would come at the same moments. Each side gets the same offsets.
+	if err := sleep(ctx, time.Duration(rand.New(rand.NewPCG(1, uint64(number))).Int64N(int64(gitLabInterval)))); err != nil {
+		return err
+	}
 	name := fmt.Sprint("next-", number)
 	runner, interval, list := r.gitLab, gitLabInterval, eventsLister(r.listAsGitLab)
 	if number%2 == 0 {
