@@ -240,7 +240,7 @@ func TestClientsStayWithWeirWhileHalfOfTheDialsFail(t *testing.T) {
 	n.assertNeverLeft(t)
 }
 
-// With one attempt a check, three checks in a row would fail within these 30 with a chance of nine in ten.
+// With one attempt a check, three checks in a row would almost surely fail before 30 have passed.
 func TestTheCheckRetriesADialAsTheClientsDo(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, quickChecks)
