@@ -94,8 +94,9 @@ func readClusterPlan(s settings) (clusterPlan, error) {
 		}
 	}
 	isWhole := len(sides) == 0 && len(p.phases) == 0 && os.Getenv("CLUSTER_SIZES") == ""
-	isUsual := modes.IsNewest() && p.nodes == realNodes && weirs == ""
-	if isUsual && (isWhole || p.keepsRows) {
+	isUsual := p.nodes == realNodes && weirs == ""
+	// The rows of one table must be of one release. The table of the jobs is replaced whole, and names its own.
+	if isUsual && modes.IsNewest() && (isWhole || p.keepsRows) {
 		p.document = s.document
 	}
 	if isUsual && len(sides) == 0 && (p.document != "" || slices.Equal(p.phases, []string{jobsPhase})) {
