@@ -25,7 +25,7 @@ use crate::refusal::Refusal;
 use weir_core::policy::Preload;
 
 /// How long startup waits for the members' names, and for a node that hangs and may be a replica.
-const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(30);
+const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long it waits for the copies before it asks whether the replicas still have the mirrors.
 const COPY_INTERVAL: Duration = Duration::from_secs(120);
 

@@ -66,10 +66,8 @@ async fn a_copy_serves_the_same_results_as_its_donor() {
     // A node of all slots can be the donor of one that holds half of them.
     let feed = world.node(ports.next().unwrap(), World::config(SlotSet::of_shard(1, 2), &all)).await;
     let donor = world.node(ports.next().unwrap(), World::config(SlotSet::ALL, &all)).await;
-    for node in [&feed, &donor] {
-        node.ready().await;
-        node.pods().await;
-    }
+    tokio::join!(feed.ready(), donor.ready());
+    tokio::join!(feed.pods(), donor.pods());
     world.compare(&[&feed, &donor]).await;
     world.write(1_000);
     world.compare(&[&donor]).await;
@@ -99,10 +97,8 @@ async fn a_node_of_another_shard_count_joins_copies_of_several_donors() {
     let all: Vec<_> = ports.as_slice().iter().map(PeerPort::local_address).collect();
     let lower = world.node(ports.next().unwrap(), World::config(SlotSet::of_shard(0, 2), &all)).await;
     let upper = world.node(ports.next().unwrap(), World::config(SlotSet::of_shard(1, 2), &all)).await;
-    for node in [&lower, &upper] {
-        node.ready().await;
-        node.pods().await;
-    }
+    tokio::join!(lower.ready(), upper.ready());
+    tokio::join!(lower.pods(), upper.pods());
     world.compare(&[&lower, &upper]).await;
     world.write(1_000);
     world.compare(&[&lower, &upper]).await;
