@@ -6,7 +6,7 @@ use std::time::Duration;
 use rand::Rng;
 use tokio::time::Instant;
 use weir_core::interest::{Interest, Scope};
-use weir_core::options::{ListOptions, WatchIntent, WatchTimeout};
+use weir_core::options::{Freshness, ListOptions, WatchIntent, WatchTimeout};
 use weir_core::{ResourceVersion, Status};
 
 use super::buffers::open_reserved;
@@ -134,9 +134,9 @@ impl WatchRequest<'_> {
     ) -> Result<Option<WatchOutcome>, Status> {
         let intent = self.options.watch_intent()?;
         let Some(timeout) = self.timeout() else { return Ok(Some(WatchOutcome::Over)) };
-        let (limit, has_end_bookmark) = match intent {
-            WatchIntent::State { has_end_bookmark, .. } => (None, has_end_bookmark),
-            WatchIntent::Changes { .. } => (Some(1), false),
+        let (freshness, limit, has_end_bookmark) = match intent {
+            WatchIntent::State { freshness, has_end_bookmark } => (freshness, None, has_end_bookmark),
+            WatchIntent::Changes { freshness } => (freshness, Some(1), false),
             WatchIntent::After(_) => return Ok(None),
         };
         let Some(epoch) = self.mirror.epoch() else { return Ok(None) };
@@ -147,6 +147,9 @@ impl WatchRequest<'_> {
                 return Ok(None);
             }
         };
+        if matches!(freshness, Freshness::NotOlderThan(wanted) if list.at() < wanted) {
+            return Ok(None);
+        }
         let Some(follower) = self.follow(&epoch, list.at()) else { return Ok(None) };
         epoch.record_proved(list.at());
         let initial = limit.is_none().then(|| InitialEvents::Upstream(Box::new(list)));

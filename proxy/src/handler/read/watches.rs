@@ -132,16 +132,7 @@ impl MirrorRead<'_> {
         }
         let permit = self.direct_permit(scope, &ListIntent { at: ListAt::Latest(freshness), limit }).await?;
         let started = Box::pin(request.start_from_upstream(self.upstream_list(scope), permit));
-        let outcome =
-            timeout(PROOF_TIMEOUT.min(self.context.time_left() / 2), started).await.ok()?.ok()??;
-        match (&outcome, freshness) {
-            (WatchOutcome::Served(plan, _), Freshness::NotOlderThan(wanted))
-                if plan.follower.cursor() < wanted =>
-            {
-                None
-            }
-            _ => Some(outcome),
-        }
+        timeout(PROOF_TIMEOUT.min(self.context.time_left() / 2), started).await.ok()?.ok()?
     }
 
     /// Whether another attempt may succeed. The wait leaves upstream half of the client's `timeout`.
