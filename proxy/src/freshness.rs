@@ -120,7 +120,7 @@ pub async fn prove(
         Freshness::Consistent => Box::pin(prove_consistent(mirror, &epoch, scope, fallback)).await,
         Freshness::NotOlderThan(wanted) if epoch.newest() < Some(wanted) => {
             match epoch.last_match(scope).filter(|last| last.label >= wanted) {
-                Some(last) => Ok(Fresh::from(last)),
+                Some(last) => Ok(Fresh { proof: Some(Proof::Comparison), ..last.into() }),
                 None => Box::pin(prove_revision(mirror, &epoch, Some(scope), wanted)).await,
             }
         }
