@@ -130,8 +130,10 @@ func (p *comparer) isMirrored(r row, request compare.Request) bool {
 	if oldByName.MatchString(path) {
 		return false // a deprecated watch path with a name but no namespace
 	}
-	// The apiserver reads one Event cheaply, and from etcd whatever the resourceVersion.
-	return !isGet(request) || request.Option("resourceVersion") != "" && parts[3] != "events"
+	if parts[3] == "events" {
+		return !isGet(request) && request.Option("shardSelector") == ""
+	}
+	return !isGet(request) || request.Option("resourceVersion") != ""
 }
 
 var oldByName = regexp.MustCompile(`/v[^/]+/watch/[a-z]+/[^/]+/?$`)

@@ -87,11 +87,12 @@ func TestShardedReleaseServes(t *testing.T) {
 	t.Parallel()
 	const namespace = "sharded"
 	p := must(started())(t)
-	m := p.install(t, namespace, append(observed, sharded, "--set=shard.count=2,shard.replicas=1,ticks.enabled=true",
-		"--set=mirror={"+mirroredNames()+"},clientCertificates.secretName=front-proxy,service.port=6443")...)
+	p.mustRun(t, "", "kubectl", "create", "namespace", namespace)
 	pki := filepath.Join(p.Dir, "pki")
 	p.mustRun(t, "", "kubectl", "--namespace", namespace, "create", "secret", "generic", "front-proxy",
 		"--from-file=client-ca.crt="+pki+"/ca.crt", "--from-file=tls.crt="+pki+"/proxy.crt", "--from-file=tls.key="+pki+"/proxy.key")
+	m := p.install(t, namespace, append(observed, sharded, "--set=shard.count=2,shard.replicas=1,ticks.enabled=true",
+		"--set=mirror={"+mirroredNames()+"},clientCertificates.secretName=front-proxy,service.port=6443")...)
 	p.awaitRoles(t, m)
 	p.awaitAllowed(t, userName(namespace, "weir-shard"), namespace, roles.Permission{Verb: "patch", Resource: "configmaps", Name: "weir-tick"})
 	p.prepareRouting(t, m)
