@@ -243,7 +243,7 @@ func TestScriptCompletesAnInterruptedRun(t *testing.T) {
 		{"move", "KILL", "mv *.yaml", "move"},
 		{"move", "KILL", "mv */kubelet.conf", "move"},
 		{"move", "KILL", "systemctl", "back"},
-		{"move", "HUP", "systemctl", "move"},
+		{"move", "TERM", "systemctl", "move"},
 		{"update", "KILL", "mv */kubelet.conf", "move"},
 		{"back", "KILL", "mv */kubelet.conf", "move"},
 		{"back", "KILL", "mv */kubelet.conf", "back"},
@@ -260,7 +260,7 @@ func TestScriptCompletesAnInterruptedRun(t *testing.T) {
 			if out, err := m.bash(t, m.script(t), command, "SIGNAL="+interruption.signal, "SIGNAL_AFTER="+interruption.after); err == nil {
 				t.Fatalf("the script was not interrupted:\n%s", out)
 			}
-			if interruption.signal == "HUP" {
+			if interruption.signal == "TERM" {
 				m.assertFiles(t, m.original)
 			}
 			if interruption.next == "move" {
