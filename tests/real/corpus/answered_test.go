@@ -93,8 +93,7 @@ func TestWrongResponseSourceIsDetected(t *testing.T) {
 		{"/api/v1/pods?watch=1&timeoutSeconds=1", protobuf + ";stream=watch", protobuf, "", "loading", true},
 		{"/api/v1/pods?watch=1&timeoutSeconds=1", "application/json", partial, "", "encoding", true},
 		{"/api/v1/pods?watch=1&timeoutSeconds=1", "application/json", tables, "", "encoding", true},
-		{"/api/v1/events?resourceVersion=0", "application/json", "", `{"kind":"EventList","apiVersion":"v1"}`, "not mirrored", true},
-		{"/api/v1/podtemplates?resourceVersion=0", "application/json", "", `{"kind":"PodTemplateList","apiVersion":"v1"}`, "not mirrored", false},
+		{"/api/v1/events?resourceVersion=0", "application/json", "", `{"kind":"EventList","apiVersion":"v1"}`, "not mirrored", false},
 	} {
 		r := row{id: t.Name(), method: http.MethodGet, path: c.path, auth: "admin", header: http.Header{"Accept": {c.accept}}}
 		request := compare.Request{Method: r.method, Path: r.path, Header: r.header}
@@ -129,9 +128,6 @@ func (p *comparer) isMirrored(r row, request compare.Request) bool {
 	}
 	if oldByName.MatchString(path) {
 		return false // a deprecated watch path with a name but no namespace
-	}
-	if parts[3] == "events" {
-		return !isGet(request) && request.Option("shardSelector") == ""
 	}
 	return !isGet(request) || request.Option("resourceVersion") != ""
 }

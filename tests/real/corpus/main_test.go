@@ -34,11 +34,11 @@ import (
 // plane is the control plane of this run. WEIR_TOPOLOGY chooses how weir runs in front of it.
 var plane *cluster.Cluster
 
-// mirroredResources are the resources that weir mirrors. Requests for leases are forwarded.
+// mirroredResources are the resources that weir mirrors. Requests for events and leases are forwarded.
 var mirroredResources = []string{
 	"pods", "configmaps", "secrets", "nodes", "services", "namespaces", "endpoints", "serviceaccounts",
 	"deployments.apps", "daemonsets.apps", "replicasets.apps", "jobs.batch", "clusterroles.rbac.authorization.k8s.io",
-	"endpointslices.discovery.k8s.io", "gauges.metering.weir.test", "depots.metering.weir.test", "events", "events.events.k8s.io",
+	"endpointslices.discovery.k8s.io", "gauges.metering.weir.test", "depots.metering.weir.test",
 }
 
 // fullHistoryRV is the revision from which every mirror has full history. before is the revision just before
