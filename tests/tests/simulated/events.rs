@@ -125,7 +125,7 @@ async fn without_new_events_pollers_share_one_comparison_a_second() {
         let mark = world.mark();
         let next = format!("{}&resourceVersionMatch=NotOlderThan&resourceVersion={head}", of_job(7));
         let list = world.client.get(&next).await;
-        assert_eq!((list.answered_by(), items(&list)), ("mirror", 3));
+        assert_eq!((list.answered_by(), items(&list)), ("mirror; comparison", 3));
         assert_eq!(list.json()["metadata"]["resourceVersion"], head.to_string());
         assert_eq!(comparisons(&world, mark), 0);
     }
