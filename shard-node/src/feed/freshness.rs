@@ -49,7 +49,7 @@ const FAILURE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The shortest time between two comparisons of the Events of a namespace, each of which reads all of them from etcd.
 const EVENTS_COMPARISON_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest `Retry-After` that is honored.
-const MAX_RETRY_AFTER: Duration = Duration::from_secs(30);
+pub(super) const MAX_RETRY_AFTER: Duration = Duration::from_secs(30);
 
 /// The callers' half of the probe channel.
 #[derive(Clone, Debug)]

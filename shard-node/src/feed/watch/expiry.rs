@@ -21,12 +21,11 @@ use weir_daemon::backoff::Backoff;
 use weir_upstream::Connection;
 
 use crate::feed::count::count;
+use crate::feed::freshness::MAX_RETRY_AFTER;
 use crate::feed::request::RequestError;
 
 /// The wait for a later event, which saves the count. Consistent reads wait meanwhile.
 const PAUSE: Duration = Duration::from_millis(200);
-/// The longest `Retry-After` that is honored.
-const MAX_RETRY_AFTER: Duration = Duration::from_secs(30);
 
 /// The deletions at the end of a watch of Events.
 pub(super) struct Expiry {
