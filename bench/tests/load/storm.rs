@@ -97,7 +97,7 @@ async fn copies_of_one_cluster_do_not_judge_each_other() {
     let copies = [Fixture::start().await, Fixture::start().await];
     let mut contents = Vec::new();
     for copy in &copies {
-        // The same seed and the same order of writes give the same uids.
+        // The copy's objects get the original's uids, since the seed and the order of writes are the same.
         let one_by_one = FillSettings { under_way: 1, ..settings(ResourceKind::ConfigMaps, 4) };
         fill(&copy.endpoint, one_by_one).await.unwrap();
         contents.push(copy.endpoint.client().fetch(&ApiRequest::get("/api/v1/configmaps")).await.unwrap());

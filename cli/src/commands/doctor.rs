@@ -142,7 +142,7 @@ pub(crate) async fn doctor(arguments: DoctorArguments) -> Result<(), CliError> {
     let cluster = upstream.as_ref().zip(session.as_ref());
     let cluster = cluster.map(|(upstream, session)| Cluster { upstream, session, is_in_cluster });
     let running = Box::pin(Running::check(cluster.as_ref(), listen.common.admin, is_in_cluster)).await;
-    // Nobody repeats a running process's flags for the doctor.
+    // The doctor checks a running process without that process's flags, so missing flags are no fault then.
     let is_running = running.is_found() && (is_in_cluster || listen.common.admin.is_some());
     certificate_checks
         .extend((lacks_peer_certificates && !is_running).then(certificates::missing_peer_files));

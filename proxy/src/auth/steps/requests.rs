@@ -48,7 +48,7 @@ impl ForbiddenWarning {
     }
 }
 
-/// What a lookup makes of a response that neither names the caller nor rejects its token, such as 403.
+/// The result of a token's lookup if the response neither names the caller nor rejects the token, such as a 403.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::auth) enum OnRefusal {
     /// The caller has no identity from now on.
