@@ -10,9 +10,6 @@ use super::list::ListingError;
 use super::request::RequestError;
 use super::watch::WatchError;
 
-/// The longest `Retry-After` that is obeyed in full. API Priority and Fairness asks for at most 32 s.
-const MAX_RETRY_AFTER: Duration = Duration::from_secs(60);
-
 /// The reason why a read failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ReadError {
@@ -81,11 +78,10 @@ impl ReadError {
 
     /// How long the instance has asked clients to wait before the next request.
     pub(super) fn retry_after(&self) -> Duration {
-        let retry_after = match self {
+        match self {
             Self::Watch(error) => error.retry_after(),
             _ => self.request_error().map(RequestError::retry_after).unwrap_or_default(),
-        };
-        retry_after.min(MAX_RETRY_AFTER)
+        }
     }
 
     /// The HTTP status of a refused request.

@@ -48,8 +48,6 @@ pub(super) const CATCH_UP_TIMEOUT_SECONDS: u32 = 3;
 const FAILURE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The shortest time between two comparisons of the Events of a namespace, each of which reads all of them from etcd.
 const EVENTS_COMPARISON_INTERVAL: Duration = Duration::from_secs(1);
-/// The longest `Retry-After` that is honored.
-pub(super) const MAX_RETRY_AFTER: Duration = Duration::from_secs(30);
 
 /// The callers' half of the probe channel.
 #[derive(Clone, Debug)]
@@ -196,8 +194,7 @@ impl Prober {
 
     fn on_response(&mut self, response: &ProbeResponse) -> Result<(), WatchError> {
         self.sent.remove(&response.topic);
-        let retry_after =
-            response.rejection.as_ref().map(|rejection| rejection.retry_after.min(MAX_RETRY_AFTER));
+        let retry_after = response.rejection.as_ref().map(|rejection| rejection.retry_after);
         self.policy.on_response(&response.topic, retry_after, Instant::now());
         self.check_failures(response)
     }

@@ -15,6 +15,9 @@ use weir_upstream::{Connection, Purpose, SendError};
 /// feed reads its newest object in a list, so this is the largest object and 1 MiB for the list around it.
 const MAX_SMALL_BODY_BYTES: usize = MAX_OBJECT_BYTES + (1 << 20);
 
+/// The longest `Retry-After` that is obeyed in full. API Priority and Fairness asks for at most 32 s.
+pub(super) const MAX_RETRY_AFTER: Duration = Duration::from_secs(60);
+
 /// The `Accept` value for one object's metadata, in JSON.
 pub(super) const ACCEPT_METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1";
 
@@ -41,7 +44,7 @@ pub enum RequestError {
         reason: String,
         /// The `message` of the Status.
         message: String,
-        /// The `Retry-After` delay; zero if there is none.
+        /// The `Retry-After` delay, up to a minute; zero if there is none.
         retry_after: Duration,
     },
     /// The body was truncated or too large.
@@ -157,7 +160,7 @@ async fn send(
     let status = response.status();
     let headers = response.headers().clone();
     let seconds = headers.get(header::RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
-    let retry_after = Duration::from_secs(seconds.unwrap_or_default());
+    let retry_after = Duration::from_secs(seconds.unwrap_or_default()).min(MAX_RETRY_AFTER);
     let body = collect_body(path, response).await.unwrap_or_default();
     let (status, ErrorStatus { reason, message }) = if connection.is_gateway_refusal(status, &headers, &body)
     {

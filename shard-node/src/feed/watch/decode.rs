@@ -12,6 +12,7 @@ use weir_core::object::watch_line::{WatchKind, WatchLine};
 use weir_core::resource_version::NotAResourceVersion;
 
 use super::WatchError;
+use crate::feed::request::MAX_RETRY_AFTER;
 
 /// A buffer of received watch bytes that have not been decoded yet.
 #[derive(Debug)]
@@ -155,7 +156,8 @@ impl EventBatch {
         match read() {
             Ok(ErrorStatus { code, message, details }) => {
                 let seconds = details.map(|details| details.retry_after_seconds).unwrap_or_default();
-                let retry_after = Duration::from_secs(u64::try_from(seconds).unwrap_or_default());
+                let retry_after =
+                    Duration::from_secs(u64::try_from(seconds).unwrap_or_default()).min(MAX_RETRY_AFTER);
                 WatchError::Ended { code: u16::try_from(code).unwrap_or_default(), message, retry_after }
             }
             Err(unreadable) => WatchError::Unreadable(unreadable),

@@ -21,7 +21,6 @@ use weir_daemon::backoff::Backoff;
 use weir_upstream::Connection;
 
 use crate::feed::count::count;
-use crate::feed::freshness::MAX_RETRY_AFTER;
 use crate::feed::request::RequestError;
 
 /// The wait for a later event, which saves the count. Consistent reads wait meanwhile.
@@ -107,7 +106,7 @@ async fn count_deletions(
             Ok((Some(before), Some(after))) => return Ok(before.saturating_sub(after)),
             Ok(_) => return pending().await,
             Err(error) if matches!(error.code(), Some(429 | 500..)) => {
-                sleep(backoff.next_delay().max(error.retry_after().min(MAX_RETRY_AFTER))).await;
+                sleep(backoff.next_delay().max(error.retry_after())).await;
             }
             Err(error) => return Err(error),
         }
