@@ -31,7 +31,7 @@ use rcgen::{
 };
 use rustls::{
     CertificateError, ServerConfig,
-    crypto::{CryptoProvider, ring},
+    crypto::{CryptoProvider, aws_lc_rs},
     server::{
         NoServerSessionStorage, ResolvesServerCert, VerifierBuilderError, WebPkiClientVerifier,
         danger::ClientCertVerifier,
@@ -113,18 +113,18 @@ pub enum TlsError {
     Make(#[from] rcgen::Error),
 }
 
-/// The process's crypto provider, ring. It is also installed as the default, for dependencies that do not
+/// The process's crypto provider, aws-lc-rs. It is also installed as the default, for dependencies that do not
 /// specify one.
 pub fn provider() -> Arc<CryptoProvider> {
     if let Some(installed) = CryptoProvider::get_default() {
         return Arc::clone(installed);
     }
     // Prefer AES-128, like Go and so like Kubernetes' clients and servers. It takes 10 rounds instead of 14.
-    let mut provider = ring::default_provider();
-    provider.cipher_suites.sort_by_key(|suite| *suite != ring::cipher_suite::TLS13_AES_128_GCM_SHA256);
+    let mut provider = aws_lc_rs::default_provider();
+    provider.cipher_suites.sort_by_key(|suite| *suite != aws_lc_rs::cipher_suite::TLS13_AES_128_GCM_SHA256);
     // If two threads race, the second install fails and both use the installed provider.
     let _ = provider.install_default();
-    CryptoProvider::get_default().map_or_else(|| Arc::new(ring::default_provider()), Arc::clone)
+    CryptoProvider::get_default().map_or_else(|| Arc::new(aws_lc_rs::default_provider()), Arc::clone)
 }
 
 impl ServerTls {

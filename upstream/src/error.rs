@@ -355,14 +355,12 @@ fn tls_remedy(error: &rustls::Error) -> Option<&'static str> {
             "set certificate-authority in the kubeconfig to the CA that signed the apiserver's certificate",
         ),
         rustls::Error::InvalidCertificate(_) => Some(
-            "renew the apiserver's certificate or its CA, which is invalid or has an unsupported algorithm; weir \
-             does not support ML-DSA or P-521 keys",
+            "renew the apiserver's certificate or its CA, which is invalid or has an unsupported algorithm, such as P-224",
         ),
         // A server sends this alert if the client offers no algorithm that fits its key.
-        rustls::Error::AlertReceived(AlertDescription::HandshakeFailure) => Some(
-            "check the key of the apiserver's certificate, and its cipher suites; weir does not support ML-DSA or \
-             P-521 keys",
-        ),
+        rustls::Error::AlertReceived(AlertDescription::HandshakeFailure) => {
+            Some("check the key of the apiserver's certificate, and its cipher suites")
+        }
         rustls::Error::InvalidMessage(_) => {
             Some("the server does not speak TLS; check its port, or use http:// on loopback")
         }

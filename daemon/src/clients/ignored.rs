@@ -63,8 +63,7 @@ impl ClientCertVerifier for IgnoreCertificate {
         Ok(HandshakeSignatureValid::assertion())
     }
 
-    /// client-go gives up the handshake if no scheme fits its key.
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        [signature::schemes(), vec![SignatureScheme::ECDSA_NISTP521_SHA512, SignatureScheme::ED448]].concat()
+        signature::schemes()
     }
 }

@@ -186,7 +186,7 @@ fn split_algorithm(fields: &[u8]) -> Option<(&[u8], &[u8])> {
         .filter(|(_, parameters)| parameters.is_empty() || any_element(parameters).is_some())
 }
 
-/// Whether a key has the form of its kind. ring checks its value when it is used.
+/// Whether a key has the form of its kind. aws-lc-rs checks its value when it is used.
 fn is_key(algorithm: &[u8], key: &[u8]) -> Option<bool> {
     let (kind, parameters) = split_algorithm(algorithm)?;
     Some(match kind {

@@ -68,9 +68,7 @@ pub(crate) enum ChainError {
          than 2048 bits; issue it again"
     )]
     BadSignature,
-    #[error(
-        "its signature algorithm is not supported; sign it with SHA-256 or SHA-384, by a CA with {SUPPORTED_KEYS}"
-    )]
+    #[error("its signature algorithm is not supported; sign it with SHA-256, by a CA with {SUPPORTED_KEYS}")]
     UnsupportedAlgorithm,
     #[error("an issuer in its chain is not marked as a CA or lacks keyCertSign; have a CA issue it")]
     IssuerIsNoCa,

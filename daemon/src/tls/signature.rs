@@ -1,22 +1,22 @@
-//! Verifies the signatures of certificates and of handshakes, with ring. rustls' own functions would also apply
+//! Verifies the signatures of certificates and of handshakes, with aws-lc-rs. rustls' own functions would also apply
 //! webpki's rules to the rest of the certificate.
 
 use rustls::{
     CertificateError, DigitallySignedStruct, Error, SignatureScheme,
     client::danger::HandshakeSignatureValid,
-    crypto::{WebPkiSupportedAlgorithms, ring, verify_tls13_signature_with_raw_key},
+    crypto::{WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls13_signature_with_raw_key},
 };
 use rustls_pki_types::{SignatureVerificationAlgorithm, alg_id};
 
 use super::certificate::Certificate;
 use super::der::{OBJECT_IDENTIFIER, content};
 
-/// The keys that ring signs with, for messages.
+/// The keys that aws-lc-rs signs with, for messages.
 pub(crate) const SUPPORTED_KEYS: &str =
-    "an RSA key of 2048, 3072 or 4096 bits, an ECDSA key on P-256 or P-384, or an Ed25519 key";
+    "an RSA key of 2048 to 8192 bits, an ECDSA key on P-256, P-384 or P-521, or an Ed25519 or ML-DSA key";
 
 fn algorithms() -> WebPkiSupportedAlgorithms {
-    ring::default_provider().signature_verification_algorithms
+    aws_lc_rs::default_provider().signature_verification_algorithms
 }
 
 /// The schemes that a peer may use in a handshake.
@@ -24,7 +24,7 @@ pub(crate) fn schemes() -> Vec<SignatureScheme> {
     algorithms().supported_schemes()
 }
 
-/// Whether the key of `issuer` has signed `certificate`. `None` if ring has no such algorithm for that key.
+/// Whether the key of `issuer` has signed `certificate`. `None` if aws-lc-rs has no such algorithm for that key.
 pub(super) fn is_issued_by(certificate: &Certificate<'_>, issuer: &Certificate<'_>) -> Option<bool> {
     let algorithm = algorithms().all.iter().find(|algorithm| {
         fits(**algorithm, issuer) && is_same_algorithm(&algorithm.signature_alg_id(), certificate.algorithm)

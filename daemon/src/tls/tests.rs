@@ -8,7 +8,7 @@ use std::{path::Path, sync::Arc};
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, date_time_ymd};
 use rustls::sign::SingleCertAndKey;
-use rustls::{ClientConfig, HandshakeKind, RootCertStore};
+use rustls::{ClientConfig, HandshakeKind, NamedGroup, RootCertStore, ServerConfig};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject};
 use tokio_rustls::{TlsAcceptor, TlsConnector, client::TlsStream};
 
@@ -71,6 +71,46 @@ async fn alpn_prefers_http2_and_allows_http1() {
     assert_eq!(both.get_ref().1.alpn_protocol(), Some(&b"h2"[..]));
     let old = handshake(&server, &client(ca, &[b"http/1.1"]), "localhost").await.unwrap();
     assert_eq!(old.get_ref().1.alpn_protocol(), Some(&b"http/1.1"[..]));
+}
+
+#[tokio::test]
+async fn the_key_exchange_is_post_quantum() {
+    let server = ServerTls::self_signed().unwrap();
+    let client = client(server.ca_pem.as_deref().unwrap(), &[]);
+    let stream = handshake(&server, &client, "localhost").await.unwrap();
+    let (_, connection) = stream.get_ref();
+    assert_eq!(connection.negotiated_key_exchange_group().unwrap().name(), NamedGroup::X25519MLKEM768);
+    assert_eq!(connection.handshake_kind(), Some(HandshakeKind::Full), "it takes no second round trip");
+}
+
+#[tokio::test]
+async fn every_supported_kind_of_key_serves_and_is_verified() {
+    for algorithm in [
+        &rcgen::PKCS_RSA_SHA512,
+        &rcgen::PKCS_ECDSA_P256_SHA256,
+        &rcgen::PKCS_ECDSA_P384_SHA384,
+        &rcgen::PKCS_ECDSA_P521_SHA512,
+        &rcgen::PKCS_ED25519,
+        &rcgen::PKCS_ML_DSA_65,
+    ] {
+        let new_key = || KeyPair::generate_for(algorithm).unwrap();
+        let ca = CertifiedIssuer::self_signed(ca_params("servers"), new_key()).unwrap();
+        let key = new_key();
+        let leaf = CertificateParams::new(["localhost".to_owned()]).unwrap().signed_by(&key, &ca).unwrap();
+        let (certificate, key) = (leaf.pem(), key.serialize_pem());
+        let pair = parse_key_pair(Path::new("crt"), certificate.as_bytes(), Path::new("key"), key.as_bytes());
+        let config = ServerConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_no_client_auth()
+            .with_cert_resolver(Arc::new(SingleCertAndKey::from(pair.unwrap())));
+        let server = ServerTls { config: Arc::new(config), ..ServerTls::self_signed().unwrap() };
+        let mut client = Arc::unwrap_or_clone(client(&ca.pem(), &[]));
+        let verifier = server_verifier(Path::new("ca"), ca.pem().as_bytes()).unwrap();
+        client.dangerous().set_certificate_verifier(verifier);
+        let connected = handshake(&server, &Arc::new(client), "localhost").await;
+        assert!(connected.is_ok(), "{algorithm:?}: {connected:?}");
+    }
 }
 
 #[tokio::test]

@@ -8,10 +8,12 @@ import (
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"regexp"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -20,6 +22,7 @@ import (
 
 	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/wait"
 )
 
 // whoAmI returns the status of a SelfSubjectReview, and the user in it.
@@ -83,10 +86,10 @@ func selfSigned(curve elliptic.Curve, notAfter time.Time) (tls.Certificate, erro
 	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}, err
 }
 
-// P-521 stands for every kind of key that weir lacks. ML-DSA, which needs a newer Go, fails in the same ways.
+// P-224 stands for every kind of key that weir lacks.
 func TestAnUnsupportedKeyOfTheAPIServerIsExplained(t *testing.T) {
 	t.Parallel()
-	ca, err := selfSigned(elliptic.P521(), time.Now().Add(time.Hour))
+	ca, err := selfSigned(elliptic.P224(), time.Now().Add(time.Hour))
 	check(t, err)
 	issuer, err := x509.ParseCertificate(ca.Certificate[0])
 	check(t, err)
@@ -119,8 +122,39 @@ func TestAnUnsupportedKeyOfTheAPIServerIsExplained(t *testing.T) {
 			h.write(".kube/ca.crt", encode(ca.Certificate))
 			h.write(defaultPath, kubeconfig("server: '"+apiserver.URL+"', certificate-authority: ca.crt"+c.cluster, withToken))
 			w := h.serve("localhost:0")
-			w.await(w.log, "WARN.*"+c.message+".*does not support ML-DSA")
+			w.await(w.log, "WARN.*"+c.message)
 		})
+	}
+}
+
+func TestGoNegotiatesItsPostQuantumKeyExchangeOnBothSides(t *testing.T) {
+	t.Parallel()
+	var upstream atomic.Uint32
+	apiserver := httptest.NewUnstartedServer(nil)
+	apiserver.TLS = &tls.Config{VerifyConnection: func(state tls.ConnectionState) error {
+		upstream.Store(uint32(state.CurveID))
+		return nil
+	}}
+	apiserver.StartTLS()
+	defer apiserver.Close()
+	h := newHome(t)
+	h.write(defaultPath, kubeconfig("server: '"+apiserver.URL+"', insecure-skip-tls-verify: true", withToken))
+	h.serve("localhost:0")
+	wait.Eventually(t, "weir's connection upstream", patience, func() error {
+		if got := tls.CurveID(upstream.Load()); got != tls.X25519MLKEM768 {
+			return fmt.Errorf("its key exchange is %v", got)
+		}
+		return nil
+	})
+
+	h = newHome(t)
+	h.write(defaultPath, kubeconfig(direct(), withToken))
+	address := strings.TrimPrefix(h.serve("localhost:0").endpoint().URL, "https://")
+	connection, err := tls.Dial("tcp", address, &tls.Config{InsecureSkipVerify: true})
+	check(t, err)
+	defer connection.Close()
+	if state := connection.ConnectionState(); state.CurveID != tls.X25519MLKEM768 || state.HelloRetryRequest {
+		t.Errorf("a client's key exchange is %v; a second round trip: %v", state.CurveID, state.HelloRetryRequest)
 	}
 }
 

@@ -191,7 +191,7 @@ func (g *generator) issue(subject, issuer holder, isCA bool) []byte {
 	return sequence(body, algorithm, element(3, []byte{0}, sure(crypto.SignMessage(key, cryptorand.Reader, body, options))))
 }
 
-// algorithm picks one that ring has, or SHA-1, which Go refuses too.
+// algorithm picks one that weir has, or SHA-1, which Go refuses too.
 func (g *generator) algorithm(key crypto.Signer) ([]byte, crypto.SignerOpts) {
 	switch key.(type) {
 	case ed25519.PrivateKey:
@@ -207,7 +207,9 @@ func (g *generator) algorithm(key crypto.Signer) ([]byte, crypto.SignerOpts) {
 		return sequence(oid(1, 2, 840, 113549, 1, 1, id), oneOf(g, asn1.NullBytes, nil)), hashes[id]
 	}
 	if g.rarely() {
-		return sequence(oid(1, 2, 840, 10045, 4, 3, 3), oneOf(g, asn1.NullBytes, nil)), crypto.SHA384
+		id := oneOf(g, 3, 4)
+		hashes := map[int]crypto.Hash{3: crypto.SHA384, 4: crypto.SHA512}
+		return sequence(oid(1, 2, 840, 10045, 4, 3, id), oneOf(g, asn1.NullBytes, nil)), hashes[id]
 	}
 	return sequence(oid(1, 2, 840, 10045, 4, 3, 2)), crypto.SHA256
 }
