@@ -1,5 +1,5 @@
 //! The requests of the programs on a node, as those of Kubernetes 1.37 send them. `weir bench fleet` runs all of them, and
-//! the long job `whole-fleet` compares it with real nodes. `weir bench kubelets` runs the kubelet's informers, and sends the
+//! the long job `whole-fleet` compares it with hollow nodes. `weir bench kubelets` runs the kubelet's informers, and sends the
 //! same patches on a schedule.
 //!
 //! It differs where a real request would harm a cluster, or need a right that cannot be limited to the fleet's objects:

@@ -1,4 +1,4 @@
-// The job whole-fleet: `weir bench fleet` must send as many requests as real nodes of the same shape.
+// The job whole-fleet: `weir bench fleet` must send as many requests as hollow nodes of the same shape.
 
 package whole
 
@@ -43,22 +43,22 @@ func TestFleet(t *testing.T) {
 		name  string
 		setup Setup
 	}{{"direct", Direct}, {"weir", Kubeadm}}
-	// All real nodes come first, so that they do not see the fleet's objects.
-	ofRealNodes := map[Setup]nodeLoad{}
+	// All hollow nodes come first, so that they do not see the fleet's objects.
+	ofHollowNodes := map[Setup]nodeLoad{}
 	for _, side := range sides {
-		t.Run("real-"+side.name, func(t *testing.T) {
-			ofRealNodes[side.setup] = (&phase{T: t, Cluster: c, ctx: t.Context()}).loadOfRealNodes(side.setup)
+		t.Run("hollow-"+side.name, func(t *testing.T) {
+			ofHollowNodes[side.setup] = (&phase{T: t, Cluster: c, ctx: t.Context()}).loadOfHollowNodes(side.setup)
 		})
 	}
 	for _, side := range sides {
 		t.Run("fleet-"+side.name, func(t *testing.T) {
 			p := &phase{T: t, Cluster: c, ctx: t.Context()}
-			got, want := p.loadOfFleet(side.setup), ofRealNodes[side.setup]
+			got, want := p.loadOfFleet(side.setup), ofHollowNodes[side.setup]
 			p.checkNear("the requests of the first start", got.firstStart, want.firstStart)
 			p.checkNear("the requests of the steady phase", got.steady, want.steady)
 			p.checkNear("the requests for a pod", got.perPod, want.perPod)
 			p.checkNear("the requests of the restart", got.restart, want.restart)
-			p.Logf("the apiserver's CPU time in the restart: %s, with real nodes %s", got.restartCPU, want.restartCPU)
+			p.Logf("the apiserver's CPU time in the restart: %s, with hollow nodes %s", got.restartCPU, want.restartCPU)
 		})
 	}
 }
@@ -73,7 +73,7 @@ func (p *phase) install(setup Setup) {
 	p.must(p.InstallWeir(p.ctx, setup))
 }
 
-func (p *phase) loadOfRealNodes(setup Setup) nodeLoad {
+func (p *phase) loadOfHollowNodes(setup Setup) nodeLoad {
 	p.install(setup)
 	p.must(p.StartForwarders(p.ctx, p.fleetSpread()/2))
 	start := func() error { return p.StartNodes(p.ctx, p.fleetSpread()) }
@@ -170,7 +170,7 @@ func (p *phase) loadOfFleet(setup Setup) nodeLoad {
 
 func (p *phase) checkNear(what string, got, want float64) {
 	p.Helper()
-	text := fmt.Sprintf("%s: %.1f, with real nodes %.1f (%+.1f %%)", what, got, want, 100*(got/want-1))
+	text := fmt.Sprintf("%s: %.1f, with hollow nodes %.1f (%+.1f %%)", what, got, want, 100*(got/want-1))
 	if math.Abs(got/want-1) <= fleetTolerance {
 		p.Log(text)
 	} else {

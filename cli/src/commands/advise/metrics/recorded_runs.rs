@@ -81,7 +81,7 @@ fn consistent(lists: u64) -> String {
 
 /// A run of `make bench-cluster`, in which so many clients watch EndpointSlices.
 fn cluster(seconds: u32, cpu_seconds: f64, watchers: u64, load: String) -> Run {
-    // Only the 100 real nodes take initial events. The other clients' watches are plain, and so not compressed.
+    // Only the 100 hollow nodes take initial events. The other clients' watches are plain, and so not compressed.
     let real = ["runtimeclasses", "pods", "nodes", "endpointslices"].map(|resource| watches(resource, 101));
     let standing = real.concat() + &plain_watches("endpointslices", watchers - 100);
     Run { minor_release: 38, seconds, cpu_seconds, standing, load }
