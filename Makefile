@@ -1,5 +1,5 @@
 # What people run. CI calls the same words.
-.PHONY: help dev build image dist check test test-all test-rest test-real test-one test-long test-cluster fuzz bench bench-cluster bench-offload bench-waits bench-defaults bench-definitions bench-events bench-largest bench-recovery bench-scale bench-round-trips bench-weights bench-all bench-controllers
+.PHONY: help dev build image dist publish attach check test test-all test-rest test-real test-one test-long test-cluster fuzz bench bench-cluster bench-offload bench-waits bench-defaults bench-definitions bench-events bench-largest bench-recovery bench-scale bench-round-trips bench-weights bench-all bench-controllers
 
 CARGO ?= cargo
 # Empty if the working tree differs from its commit.
@@ -25,6 +25,12 @@ image: ## the container image, in target/weir-image.tar; IMAGE=NAME:TAG names it
 
 dist: ## the last commit as a release, in target/dist: the archive, the chart, the image and their checksums
 	deploy/dist.sh
+
+publish: ## the last commit's image and chart, pushed to REGISTRY; DIST=target/dist saves the build
+	@deploy/publish.sh "$$REGISTRY" "$$DIST"
+
+attach: ## the archives in target/dist, as the GitHub release of TAG
+	@deploy/attach.sh "$$TAG" target/dist
 
 check: ## formatting, lints and licences
 	$(CARGO) fmt --all --check

@@ -2,7 +2,7 @@
 topology: single
 
 image:
-  # Build the image with `make image`, and put your registry in front of this name.
+  # A chart of `make publish` names its own image. In the checkout, put the registry of your image in front of this name.
   repository: weir
   # The default is the chart's appVersion. TAG@sha256:DIGEST pins the image. Quote a tag such as 1.0.
   tag: ""

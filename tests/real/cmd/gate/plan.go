@@ -157,7 +157,7 @@ var longPlans = []plan{
 	{name: "inputs", dir: "inputs", seconds: 69, needsWeir: true},
 	{name: "cluster", dir: "cluster", seconds: 82},
 	{name: "faulty", dir: "faulty", seconds: 445, needs: []*tool{python}},
-	{name: "nodes", dir: "nodes", seconds: 3400, skip: kubeadmTest, needs: []*tool{helm, haproxy, realNodes}, needsWeir: true},
+	{name: "nodes", dir: "nodes", seconds: 3400, skip: kubeadmTest, needs: []*tool{helm, haproxy, git, skopeo, realNodes}, needsWeir: true},
 	{name: "kubeadm", dir: "nodes", env: []string{"WEIR_CLUSTER=kubeadm"}, only: kubeadmTest, needs: []*tool{helm, haproxy, openssl, realNodes}, needsWeir: true},
 	{name: "released", dir: "released", needs: []*tool{git}, needsWeir: true},
 	{name: "release", dir: "quickstart", seconds: 900, only: releaseTest, needs: []*tool{git, helm, skopeo, buildah}, needsWeir: true},

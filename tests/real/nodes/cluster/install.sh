@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Unpacks a container runtime from Debian 12, and Kubernetes and CoreDNS from conda-forge, unless they are there.
+# Unpacks a container runtime and a registry from Debian 12, and Kubernetes and CoreDNS from conda-forge, unless they are there.
 # Prints their directory, which the cluster's unprivileged user must be able to read. WEIR_CONDA names another installer.
 set -euo pipefail
 umask 022
@@ -10,7 +10,7 @@ if [ ! -e "$out/complete" ]; then
   mkdir -p "$out/packages"
   cd "$out/packages"
   apt-get update -qq >&2
-  apt-get download -qq containerd runc containernetworking-plugins busybox-static nftables conntrack \
+  apt-get download -qq containerd runc containernetworking-plugins busybox-static nftables conntrack docker-registry \
     libnftables1 libnftnl11 libjansson4 libedit2 libmnl0 libxtables12 libgmp10 libnetfilter-conntrack3 libnfnetlink0 libseccomp2 >&2
   for package in *.deb; do dpkg --extract "$package" "$out/debian"; done
   cd "$out"

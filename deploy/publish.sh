@@ -1,0 +1,95 @@
+#!/usr/bin/env bash
+# Publishes the last commit: deploy/publish.sh REGISTRY [DIRECTORY]
+# It pushes the image to REGISTRY/weir, and a chart that runs this image to REGISTRY/charts/weir. DIRECTORY saves the
+# build: it holds the output of dist.sh, from one machine for each architecture.
+set -euo pipefail
+shopt -s nullglob
+export LC_ALL=C
+
+fail() {
+  echo "publish.sh: $1" >&2
+  exit 1
+}
+
+registry=${1:-}
+registry=${registry%/}
+word='[a-z0-9]+(([._]|__|-+)[a-z0-9]+)*'
+host_and_path="^(localhost|[a-z0-9-]+(\.[a-z0-9-]+)+|[a-z0-9.-]+:[0-9]+)(/$word)*\$"
+[[ $registry =~ $host_and_path ]] ||
+  fail "set REGISTRY to a registry's host and an optional path, in lower case and without a scheme, such as registry.example.com/team"
+command -v skopeo > /dev/null || fail "pushing the image needs skopeo; install it"
+[ -n "${2:-}" ] || [ "$(uname -s)" = Linux ] || fail "building the image needs Linux"
+
+checkout=$(cd "$(dirname "$0")/.." && pwd)
+dist=${2:-$checkout/target/dist}
+version=$(git -C "$checkout" show HEAD:deploy/chart/Chart.yaml | sed -n 's/^version: //p')
+image=$registry/weir
+chart=$registry/charts/weir
+command -v helm > /dev/null || PATH=$("$checkout/tests/tools/build.sh" helm):$PATH
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+
+# As for Docker and containerd, a registry on loopback speaks plain HTTP.
+has_tls=true
+helm_flags=()
+loopback='^(localhost|127(\.[0-9]+){3})(:[0-9]+)?(/|$)'
+if [[ $registry =~ $loopback ]]; then
+  has_tls=false
+  helm_flags=(--plain-http)
+fi
+
+# merge_images writes one OCI layout, whose index lets each node pull the image for its architecture.
+merge_images() {
+  local archives=("$dist/weir-image-$version-"*.tar) archive architecture commit first_commit manifests=()
+  [ ${#archives[@]} != 0 ] || fail "$dist has no image of weir $version; \`make dist\` builds one"
+  mkdir "$work/layout"
+  for archive in "${archives[@]}"; do
+    tar --extract --directory "$work/layout" blobs oci-layout < "$archive"
+    # skopeo would split a path at a colon.
+    ln --symbolic --force "$(realpath "$archive")" "$work/image.tar"
+    skopeo inspect --raw "oci-archive:$work/image.tar" > "$work/manifest"
+    skopeo inspect --format '{{.Architecture}} {{index .Labels "org.opencontainers.image.revision"}}' \
+      "oci-archive:$work/image.tar" > "$work/labels"
+    read -r architecture commit < "$work/labels"
+    [ "$commit" = "${first_commit=$commit}" ] || fail "the images in $dist are of different commits; remove the old ones"
+    manifests+=("{$(descriptor manifest "$work/manifest"), \"platform\": {\"architecture\": \"$architecture\", \"os\": \"linux\"}}")
+  done
+  index "${manifests[@]}" > "$work/index"
+  cp "$work/index" "$work/layout/blobs/sha256/$(digest "$work/index")"
+  index "{$(descriptor index "$work/index")}" > "$work/layout/index.json"
+}
+
+digest() { sha256sum < "$1" | cut -d' ' -f1; }
+
+# descriptor TYPE FILE prints the JSON fields that refer to a file.
+descriptor() {
+  printf '"mediaType": "application/vnd.oci.image.%s.v1+json", "digest": "sha256:%s", "size": %s' "$1" "$(digest "$2")" "$(wc -c < "$2")"
+}
+
+# index DESCRIPTOR... prints an OCI index.
+index() {
+  local IFS=,
+  printf '{"schemaVersion": 2, "mediaType": "application/vnd.oci.image.index.v1+json", "manifests": [%s]}' "$*"
+}
+
+package_chart() {
+  [ -f "$dist/weir-$version.tgz" ] || fail "$dist has no chart of weir $version; \`make dist\` builds one"
+  tar --extract --gzip --directory "$work" < "$dist/weir-$version.tgz"
+  sed --in-place "s|^  repository: weir\$|  repository: $image|" "$work/weir/values.yaml"
+  helm package "$work/weir" --destination "$work" > /dev/null
+}
+
+# Nodes keep the image that they have for a tag, so a cluster would run two builds under one version.
+if skopeo inspect --raw --tls-verify=$has_tls "docker://$chart:$version" > /dev/null 2>&1; then
+  fail "$chart:$version is already published; give this release a new version"
+fi
+[ -n "${2:-}" ] || "$checkout/deploy/dist.sh" "$dist"
+merge_images
+package_chart
+# The chart comes last, so that it never names a missing image, and an interrupted run can be repeated.
+skopeo copy --all --dest-tls-verify=$has_tls "oci:$work/layout" "docker://$image:$version" ||
+  fail "cannot push the image. Log in if need be, and repeat this with DIST=$dist, which saves the build"
+helm push "${helm_flags[@]}" "$work/weir-$version.tgz" "oci://$registry/charts" ||
+  fail "cannot push the chart. Log in if need be, and repeat this with DIST=$dist, which saves the build"
+echo "weir $version is published. To install it:"
+echo "  helm install weir oci://$chart --version $version --namespace weir --create-namespace --wait" "${helm_flags[@]}"
