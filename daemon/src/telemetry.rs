@@ -5,8 +5,11 @@
 use std::{env, fmt, io::IsTerminal};
 
 use tracing::dispatcher::SetGlobalDefaultError;
+use tracing::{Event, Subscriber};
 use tracing_subscriber::field::RecordFields;
-use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
+use tracing_subscriber::fmt::FmtContext;
+use tracing_subscriber::fmt::format::{DefaultFields, FormatEvent, FormatFields, Writer};
+use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::{EnvFilter, filter::ParseError};
 
 use crate::escape;
@@ -58,7 +61,9 @@ pub fn start(format: LogFormat, filter: Option<&str>) -> Result<(), TelemetryErr
     // Install only the subscriber, without the `log` bridge: the dependencies' `log` records are not needed.
     let started = match format {
         LogFormat::Text => tracing::subscriber::set_global_default(logs.fmt_fields(EscapedFields).finish()),
-        LogFormat::Json => tracing::subscriber::set_global_default(logs.json().flatten_event(true).finish()),
+        LogFormat::Json => tracing::subscriber::set_global_default(
+            logs.json().flatten_event(true).map_event_format(EscapedJson).finish(),
+        ),
     };
     started.map_err(TelemetryError::Again)
 }
@@ -71,6 +76,27 @@ impl<'writer> FormatFields<'writer> for EscapedFields {
         let mut text = String::new();
         DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
         writer.write_str(&escape::line(&text))
+    }
+}
+
+/// JSON escapes only the control characters below the space.
+struct EscapedJson<F>(F);
+
+impl<S, N, F> FormatEvent<S, N> for EscapedJson<F>
+where
+    S: Subscriber + for<'span> LookupSpan<'span>,
+    N: for<'writer> FormatFields<'writer> + 'static,
+    F: FormatEvent<S, N>,
+{
+    fn format_event(
+        &self,
+        context: &FmtContext<'_, S, N>,
+        mut writer: Writer<'_>,
+        event: &Event<'_>,
+    ) -> fmt::Result {
+        let mut text = String::new();
+        self.0.format_event(context, Writer::new(&mut text), event)?;
+        writer.write_str(&escape::json(text))
     }
 }
 
@@ -116,6 +142,17 @@ mod tests {
         });
         let log = std::fs::read_to_string(file.path()).unwrap();
         assert!(log.ends_with("failed name=\\u{1b}[2J\\nforged\n"), "{log:?}");
+    }
+
+    #[test]
+    fn a_json_field_keeps_its_value_but_cannot_drive_the_terminal() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let logs = tracing_subscriber::fmt().with_writer(file.reopen().unwrap()).json();
+        tracing::subscriber::with_default(logs.map_event_format(EscapedJson).finish(), || {
+            tracing::error!(name = %"\u{9b}2J\u{202e}", "failed");
+        });
+        let log = std::fs::read_to_string(file.path()).unwrap();
+        assert!(log.contains(r#""name":"\u009b2J\u202e""#), "{log:?}");
     }
 
     #[test]
