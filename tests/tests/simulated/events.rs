@@ -159,6 +159,18 @@ async fn pages_and_errors_are_those_of_the_apiserver() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_watch_from_a_future_revision_gets_no_older_state() {
+    let world = start(1310, Topology::OneProcess, |_| {}).await;
+    let future = report_to(&world.sim, 1).get() + 9;
+    world.wait_for_sync(&world.collection("events")).await;
+    let options = "watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true";
+    let path = format!("{}&{options}&timeoutSeconds=10&resourceVersion={future}", of_job(1));
+    let (ours, theirs) = (world.client.get(&path).await, world.upstream(0).get(&path).await);
+    assert!(!ours.text().contains("ADDED"), "{}", ours.text());
+    assert_eq!((ours.code, ours.text()), (theirs.code, theirs.text()));
+}
+
+#[tokio::test(start_paused = true)]
 async fn passed_reads_bypass_the_fallback_limiter() {
     let world = start(1306, Topology::OneProcess, |settings| {
         (settings.fallback_watches, settings.direct_reads) = (1, 0);
