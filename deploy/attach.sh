@@ -9,5 +9,7 @@ if [ ${#archives[@]} = 0 ]; then
   echo "attach.sh: $2 has no archive of the tag's version; the tag must be \"v\" and the version in Cargo.toml" >&2
   exit 1
 fi
-sha256sum "${archives[@]}" > SHA256SUMS
-gh release create --verify-tag --notes "CHANGELOG.md has the changes and the upgrade steps." -- "$tag" "${archives[@]}" SHA256SUMS
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+sha256sum "${archives[@]}" > "$work/SHA256SUMS"
+gh release create --verify-tag --notes "CHANGELOG.md has the changes and the upgrade steps." -- "$tag" "${archives[@]}" "$work/SHA256SUMS"

@@ -21,7 +21,8 @@ cd "$work/source"
 
 # These fail, if at all, before the long build.
 deploy/licenses.sh "$work/licenses"
-"$(tests/tools/build.sh helm)/helm" package deploy/chart --destination "$work" > /dev/null
+command -v helm > /dev/null || PATH=$(tests/tools/build.sh helm):$PATH
+helm package deploy/chart --destination "$work" > /dev/null
 
 # The README's way to install from a repository.
 CARGO_TARGET_DIR=$target WEIR_COMMIT=${commit:0:8} \

@@ -18,10 +18,11 @@ host_and_path="^(localhost|[a-z0-9-]+(\.[a-z0-9-]+)+|[a-z0-9.-]+:[0-9]+)(/$word)
 [[ $registry =~ $host_and_path ]] ||
   fail "set REGISTRY to a registry's host and an optional path, in lower case and without a scheme, such as registry.example.com/team"
 command -v skopeo > /dev/null || fail "pushing the image needs skopeo; install it"
-[ -n "${2:-}" ] || [ "$(uname -s)" = Linux ] || fail "building the image needs Linux"
+[ "$(uname -s)" = Linux ] || fail "publishing needs Linux"
 
 checkout=$(cd "$(dirname "$0")/.." && pwd)
 dist=${2:-$checkout/target/dist}
+head=$(git -C "$checkout" rev-parse HEAD)
 version=$(git -C "$checkout" show HEAD:deploy/chart/Chart.yaml | sed -n 's/^version: //p')
 image=$registry/weir
 chart=$registry/charts/weir
@@ -40,7 +41,7 @@ fi
 
 # merge_images writes one OCI layout, whose index lets each node pull the image for its architecture.
 merge_images() {
-  local archives=("$dist/weir-image-$version-"*.tar) archive architecture commit first_commit manifests=()
+  local archives=("$dist/weir-image-$version-"*.tar) archive architecture commit manifests=()
   [ ${#archives[@]} != 0 ] || fail "$dist has no image of weir $version; \`make dist\` builds one"
   mkdir "$work/layout"
   for archive in "${archives[@]}"; do
@@ -51,7 +52,7 @@ merge_images() {
     skopeo inspect --format '{{.Architecture}} {{index .Labels "org.opencontainers.image.revision"}}' \
       "oci-archive:$work/image.tar" > "$work/labels"
     read -r architecture commit < "$work/labels"
-    [ "$commit" = "${first_commit=$commit}" ] || fail "the images in $dist are of different commits; remove the old ones"
+    [[ $head == "$commit"* ]] || fail "$archive is of the commit $commit, and not of the last one; build it again, or remove it"
     manifests+=("{$(descriptor manifest "$work/manifest"), \"platform\": {\"architecture\": \"$architecture\", \"os\": \"linux\"}}")
   done
   index "${manifests[@]}" > "$work/index"
@@ -80,16 +81,25 @@ package_chart() {
 }
 
 # Nodes keep the image that they have for a tag, so a cluster would run two builds under one version.
-if skopeo inspect --raw --tls-verify=$has_tls "docker://$chart:$version" > /dev/null 2>&1; then
-  fail "$chart:$version is already published; give this release a new version"
+refuse_if_published() {
+  # Any error counts as "no", since some registries refuse a read of a repository that does not exist yet.
+  if skopeo inspect --raw --tls-verify=$has_tls "docker://$chart:$version" > /dev/null 2>&1; then
+    fail "$chart:$version is already published; give this release a new version"
+  fi
+}
+
+if [ -z "${2:-}" ]; then
+  refuse_if_published
+  "$checkout/deploy/dist.sh" "$dist"
 fi
-[ -n "${2:-}" ] || "$checkout/deploy/dist.sh" "$dist"
 merge_images
 package_chart
+refuse_if_published
+remedy="Check the login, and whether that repository must be created first. DIST=$dist then saves another build."
 # The chart comes last, so that it never names a missing image, and an interrupted run can be repeated.
 skopeo copy --all --dest-tls-verify=$has_tls "oci:$work/layout" "docker://$image:$version" ||
-  fail "cannot push the image. Log in if need be, and repeat this with DIST=$dist, which saves the build"
+  fail "cannot push the image to $image. $remedy"
 helm push "${helm_flags[@]}" "$work/weir-$version.tgz" "oci://$registry/charts" ||
-  fail "cannot push the chart. Log in if need be, and repeat this with DIST=$dist, which saves the build"
+  fail "cannot push the chart to $chart. $remedy"
 echo "weir $version is published. To install it:"
 echo "  helm install weir oci://$chart --version $version --namespace weir --create-namespace --wait" "${helm_flags[@]}"

@@ -11,14 +11,16 @@ jobs:
   build:
     strategy:
       matrix:
-        # An archive runs only with a C library that is at least as new as its builder's.
-        os: [ubuntu-22.04, ubuntu-22.04-arm]
+        # Not the latest, since an archive runs only with a C library that is at least as new as its builder's.
+        os: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.os }}
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+          # `make dist` lets Cargo fetch from this clone.
+          fetch-depth: 0
       - uses: actions/setup-go@v6
         with:
           go-version-file: tests/tools/go.mod

@@ -171,9 +171,9 @@ func TestAnIgnoredCertificateIsExplained(t *testing.T) {
 	}
 	trusted, err := plane.Certificate(master)
 	check(t, err)
-	unverifiable, err := selfSigned(elliptic.P521(), time.Now().Add(time.Hour))
+	foreign, err := selfSigned(elliptic.P521(), time.Now().Add(time.Hour))
 	check(t, err)
-	for _, pair := range []tls.Certificate{trusted, unverifiable} {
+	for _, pair := range []tls.Certificate{trusted, foreign} {
 		allowed := client.NewWithCertificate(endpoint, pair, cluster.AdminToken, "inputs")
 		defer allowed.Close()
 		awaitMirror(t, allowed)
