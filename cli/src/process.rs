@@ -11,6 +11,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio_util::sync::DropGuard;
 use weir_daemon::admin::metrics::Metrics;
 use weir_daemon::admin::{Admin, AdminPort};
 use weir_daemon::readiness::Readiness;
@@ -43,6 +44,8 @@ pub(crate) struct Process {
     pub(crate) monitor: Option<Arc<Monitor>>,
     /// Set once the process serves clients.
     pub(crate) clients: OnceLock<ClientDrain>,
+    /// Begins shutdown when a command fails to start. Its critical tasks would otherwise report their end as a fault.
+    _stop_on_drop: DropGuard,
 }
 
 /// The drain of a process's clients at shutdown.
@@ -102,7 +105,18 @@ impl Process {
             registry.register_collector(Box::new(certificates.clone()));
             reloads.register(registry);
         });
-        Ok(Self { lifecycle, signals, readiness, metrics, reloads, certificates, admin, monitor, clients })
+        Ok(Self {
+            _stop_on_drop: lifecycle.token().clone().drop_guard(),
+            lifecycle,
+            signals,
+            readiness,
+            metrics,
+            reloads,
+            certificates,
+            admin,
+            monitor,
+            clients,
+        })
     }
 
     /// Runs the startup future. Returns `None` if shutdown begins first.
