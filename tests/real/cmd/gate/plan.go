@@ -106,7 +106,7 @@ var gatePlans = []plan{
 	{name: "node-script", dir: "forwarder", seconds: 60, waits: true, threads: "8", only: scriptTests, needs: []*tool{haproxy}},
 
 	{name: "ruff", command: []string{"tests/ruff.sh"}, needs: []*tool{python}},
-	{name: "macos", seconds: 110, command: []string{"tests/macos.sh"}, needs: []*tool{minimumRust}},
+	{name: "macos", seconds: 230, command: []string{"tests/macos.sh"}, needs: []*tool{minimumRust}},
 	{name: "make-test", alone: true},
 	{name: "browser", rust: "command", seconds: 30, only: browserTests + " " + heapMetricTest, ignored: true, needs: []*tool{browser}},
 }

@@ -100,7 +100,7 @@ fn rollout(cpu_seconds: f64, watchers: u64) -> Run {
 
 #[test]
 fn the_savings_of_the_rollouts_are_in_their_ranges() {
-    for (run, with_weir) in [(rollout(21.4, 100), 19.9), (rollout(36.1, 1_000), 20.9)] {
+    for (run, with_weir) in [(rollout(32.4, 100), 28.2), (rollout(41.6, 1_000), 26.0)] {
         let saving = run.forecast().all_moved.saving;
         assert!((saving.low..=saving.high).contains(&(1.0 - with_weir / run.cpu_seconds)), "{saving:?}");
     }
@@ -110,9 +110,9 @@ fn the_savings_of_the_rollouts_are_in_their_ranges() {
 fn no_run_pays_in_which_weir_used_more_than_it_saved_and_none_used_more_than_the_upper_end() {
     // With weir's CPU time on the sides `weir` and `managed`.
     for (name, run, used) in [
-        ("idle", cluster(40, 4.0, 100, requests("PUT", "leases", 436)), [1.5, 1.0]),
-        ("rollout, 100 nodes", rollout(21.4, 100), [6.4, 3.8]),
-        ("rollout, 1,000 nodes", rollout(36.1, 1_000), [15.8, 13.5]),
+        ("idle", cluster(40, 4.5, 100, requests("PUT", "leases", 437)), [1.7, 1.0]),
+        ("rollout, 100 nodes", rollout(32.4, 100), [9.0, 5.4]),
+        ("rollout, 1,000 nodes", rollout(41.6, 1_000), [18.1, 16.7]),
     ] {
         let forecast = run.forecast();
         for (outcome, used) in [&forecast.all_moved, &forecast.kubelets_direct].into_iter().zip(used) {

@@ -10,8 +10,8 @@ use serde::Deserialize;
 /// The weights by minor release of Kubernetes.
 const MEASURED: &str = include_str!("weights.json");
 
-/// weir's time for a TLS handshake, which `make bench-weights` does not measure. In the idle rows of `make
-/// bench-cluster`, each check of a forwarder cost weir 2 ms, and the apiserver's work about twice its weights.
+/// weir's time for a TLS handshake, which `make bench-weights` does not measure. It is an upper estimate:
+/// with it, the forecast of weir's cores in the idle rows of `make bench-cluster` is a third too high.
 pub(super) const WEIR_HANDSHAKE: f64 = 1_000.0;
 
 #[derive(Debug, Deserialize)]
