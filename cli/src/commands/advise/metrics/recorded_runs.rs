@@ -87,15 +87,25 @@ fn cluster(seconds: u32, cpu_seconds: f64, watchers: u64, load: String) -> Run {
     Run { minor_release: 38, seconds, cpu_seconds, standing, load }
 }
 
+/// The counts are from the scrapes of the rollout with 1,000 nodes.
 fn rollout(cpu_seconds: f64, watchers: u64) -> Run {
-    let load = deliveries("endpointslices", 316, watchers, 3_300)
-        + &deliveries("pods", 1_500, 4, POD_BYTES)
-        + &requests("PATCH", "pods", 1_500)
-        + &requests("GET", "pods", 1_500)
-        + &requests("POST", "events", 1_700)
-        + &requests("PUT", "leases", 600)
-        + &requests("PUT", "endpointslices", 316);
-    cluster(55, cpu_seconds, watchers, load)
+    let frequent = [
+        ("GET", "pods", 727),
+        ("POST", "pods", 320),
+        ("PATCH", "pods", 709),
+        ("DELETE", "pods", 320),
+        ("POST", "events", 1_040),
+        ("PATCH", "events", 176),
+        ("PUT", "leases", 547),
+        ("PUT", "endpoints", 258),
+        ("PUT", "endpointslices", 293),
+        ("PUT", "deployments", 293),
+        ("PUT", "replicasets", 440),
+    ];
+    let load = deliveries("endpointslices", 293, watchers, 3_190)
+        + &deliveries("pods", 1_509, 5, 4_420)
+        + &frequent.map(|(verb, resource, count)| requests(verb, resource, count)).concat();
+    cluster(50, cpu_seconds, watchers, load)
 }
 
 #[test]
