@@ -54,7 +54,7 @@ pub struct RequestLine {
     pub instance: InstanceId,
     /// The authorization verb; the lowercase method for a non-resource path.
     pub verb: String,
-    /// Path and query as sent.
+    /// The path and the query as sent, without the scheme and the host that HTTP/2 adds.
     pub uri: String,
     /// The User-Agent header.
     pub user_agent: String,

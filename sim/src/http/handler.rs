@@ -61,7 +61,7 @@ async fn serve(sim: Sim, id: InstanceId, request: Request<Incoming>) -> Response
     let mut entry = RequestLine {
         instance: id,
         verb: attributes.verb().to_owned(),
-        uri: parts.uri.to_string(),
+        uri: parts.uri.path_and_query().map(ToString::to_string).unwrap_or_default(),
         user_agent: header(USER_AGENT).unwrap_or_default().to_owned(),
         user: user.as_ref().map(|user| user.name.clone()).unwrap_or_default(),
         code: 0,

@@ -1,6 +1,9 @@
 //! Requests and feeds leave an apiserver whose `/readyz` fails, but only for one that is ready.
 
+use std::collections::BTreeSet;
+
 use tokio::time::{Duration, Instant, interval};
+use weir_sim::RequestLine;
 
 use crate::client::{TIMEOUT, header};
 use crate::faults::{assert_no_disruption, finish, watchers};
@@ -41,22 +44,22 @@ async fn requests_and_feeds_leave_an_instance_that_is_not_ready() {
         assert_no_disruption(&world, &pods, &observed, mark);
 
         assert!(world.sees_instance_as(sick, "not ready") && world.sees_instance_as(1 - sick, "ready"));
-        assert!(!instances_in_use(&world).await[sick], "{topology:?}");
+        assert_eq!(instances_in_use(&world).await, [sick != 0, sick != 1], "{topology:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn without_etcd_nothing_moves_and_responses_say_that_they_may_be_old() {
     let world = start(Topology::OneProcess).await;
-    let mark = world.mark();
+    let feed = world.feed_instance(&world.collection("pods")).await;
     for instance in [0, 1] {
         world.sim.instance(instance).set_failing_check(Some("etcd"));
     }
     until_warning(&world, "cannot reach etcd").await;
-    let is_pod_watch =
-        |line: &weir_sim::RequestLine| line.verb == "watch" && line.uri.starts_with("/api/v1/pods");
-    let feed = world.feed_instance(&world.collection("pods")).await;
-    assert!(world.since(mark).iter().all(|line| !is_pod_watch(line) || line.instance.0 == feed));
+    let is_pod_watch = |line: &RequestLine| line.verb == "watch" && line.uri.starts_with("/api/v1/pods?");
+    let watched: BTreeSet<_> =
+        world.requests().into_iter().filter(is_pod_watch).map(|line| line.instance.0).collect();
+    assert_eq!(watched, BTreeSet::from([feed]));
 
     world.sim.instance(feed).set_failing_check(None);
     world.until("an instance is ready", || world.sees_instance_as(feed, "ready")).await;
