@@ -128,10 +128,10 @@ async fn one_probe_without_a_response_is_no_restart() {
     poll(&world.client, 30).await;
     let mark = world.mark();
     world.cut(0);
-    // A probe starts within 3.5 s, and times out after 5 s.
-    sleep(Duration::from_secs(9)).await;
+    world.until("a probe times out", || world.sees_instance_as(0, "not ready")).await;
     world.heal(0);
     poll(&world.client, 30).await;
+    assert!(world.sees_instance_as(0, "ready"));
     assert_eq!(checks_since(&world, mark), 0);
 }
 
