@@ -105,3 +105,64 @@ impl Epoch {
         ResourceVersion::new(self.highest_proved.load(Ordering::Acquire))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use weir_core::message::{FeedMessage, ListChunk, ListId};
+    use weir_core::{SlotSet, WindowBounds};
+    use weir_shard_node::ShardCell;
+
+    use super::*;
+
+    /// The revision of the mirror in [`epoch`].
+    const FRONTIER: ResourceVersion = ResourceVersion::new(10);
+
+    fn epoch() -> Epoch {
+        let node = Arc::new(ShardCell::new(SlotSet::ALL, WindowBounds::default()));
+        let list = ListChunk { list: ListId(1), at: FRONTIER, seq: 0, is_last: true, objects: Vec::new() };
+        node.on_feed(FeedMessage::List(list), Default::default()).unwrap();
+        Epoch::new(&Shards::local(vec![node]), History::FIRST)
+    }
+
+    fn scope(namespace: &str) -> Scope {
+        Scope { namespace: Some(namespace.into()), name: None }
+    }
+
+    fn match_with_list_at(label: u64) -> Match {
+        Match { label: ResourceVersion::new(label), at: FRONTIER }
+    }
+
+    #[test]
+    fn a_match_holds_only_for_its_namespace() {
+        let epoch = epoch();
+        let scopes = [scope("a"), scope("b"), Scope::default()];
+        let matches = || scopes.each_ref().map(|scope| epoch.last_match(scope));
+        let [first, second, third] = [20, 30, 40].map(match_with_list_at);
+
+        epoch.record_match(&scopes[0], first);
+        assert_eq!(matches(), [Some(first), None, None]);
+        epoch.record_match(&scopes[1], second);
+        assert_eq!(matches(), [Some(first), Some(second), None]);
+        epoch.record_match(&scopes[2], third);
+        assert_eq!(matches(), [Some(first), Some(second), Some(third)]);
+    }
+
+    #[test]
+    fn the_match_with_the_latest_list_is_kept() {
+        let epoch = epoch();
+        for (recorded, kept) in [(30, 30), (20, 30), (40, 40)] {
+            epoch.record_match(&scope("a"), match_with_list_at(recorded));
+            assert_eq!(epoch.last_match(&scope("a")), Some(match_with_list_at(kept)));
+        }
+    }
+
+    #[test]
+    fn a_match_is_not_used_outside_the_window_or_once_the_mirror_has_reached_its_list() {
+        let before_the_window = Match { at: ResourceVersion::new(9), ..match_with_list_at(20) };
+        for unusable in [before_the_window, match_with_list_at(FRONTIER.get())] {
+            let epoch = epoch();
+            epoch.record_match(&scope("a"), unusable);
+            assert_eq!(epoch.last_match(&scope("a")), None, "{unusable:?}");
+        }
+    }
+}
