@@ -218,7 +218,7 @@ impl Monitor {
             report.local_authorization = Some(LocalAuthorization {
                 enabled: local.is_on(),
                 authorizers: local.authorizers().into(),
-                configured: Some(authorizer.upstream_authorizers().to_string().as_str().into()),
+                configured: authorizer.upstream_authorizers().to_string().as_str().into(),
                 reason: local.cause().into(),
                 remedy: local.remedy().map(Into::into),
             });

@@ -310,8 +310,7 @@ pub struct Subscribe {
     /// The number of upstream rollbacks that the subscriber knows of.
     #[prost(uint64, tag = "5")]
     pub history: u64,
-    /// The release that serialized the subscriber's objects. Not set: unknown. A subscriber always sets it, because
-    /// a feed of 0.6.0 otherwise sends no `written`.
+    /// The release that serialized the subscriber's objects. Not set: unknown.
     #[prost(message, optional, tag = "6")]
     pub writer: ::core::option::Option<Writer>,
 }

@@ -34,8 +34,7 @@ pub struct Subscribe {
     pub after: Option<ResourceVersion>,
     /// The subscriber's history.
     pub history: History,
-    /// The apiserver release that serialized its content. `None` counts as unknown, but a subscriber always sets
-    /// it, because a feed of 0.6.0 otherwise announces no release.
+    /// The apiserver release that serialized its content. `None` counts as unknown.
     pub writer: Option<ContentRelease>,
 }
 

@@ -252,7 +252,9 @@ mod tests {
                     {"requests": 1, "explanation": "Slow.", "remedy": "Wait.", "resources": []},
                 ],
             }],
-            "localAuthorization": {"enabled": false, "authorizers": "none", "reason": "no", "remedy": "ask"},
+            "localAuthorization": {
+                "enabled": false, "authorizers": "none", "configured": "auto", "reason": "no", "remedy": "ask",
+            },
         })
     }
 

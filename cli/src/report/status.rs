@@ -205,8 +205,8 @@ pub(crate) struct LocalAuthorization {
     pub(crate) enabled: bool,
     /// Those that weir may evaluate, such as `Node,RBAC` or `none`.
     pub(crate) authorizers: Text,
-    /// The value of `--upstream-authorizers`. Absent in the report of 0.6.
-    pub(crate) configured: Option<Text>,
+    /// The value of `--upstream-authorizers`.
+    pub(crate) configured: Text,
     /// Why it is on or off.
     pub(crate) reason: Text,
     pub(crate) remedy: Option<Text>,

@@ -276,36 +276,6 @@ func TestScriptCompletesAnInterruptedRun(t *testing.T) {
 	}
 }
 
-// movedByHand has the commands of the manual of 0.6.0.
-const movedByHand = `set -e
-conf=/etc/kubernetes/kubelet.conf dir=/etc/kubernetes/weir-forwarder
-cp -p "$conf" "$conf.direct"
-install -D --mode 644 deploy/chart/files/haproxy.cfg "$dir/haproxy.cfg"
-install --mode 644 "$WEIR_CA" "$dir/weir-ca.crt"
-mkdir /etc/kubernetes/manifests
-sed "s|WEIR_ADDRESS|$WEIR|; s|APISERVER_ADDRESS|$APISERVER|; s|path: .*|path: $dir|; s|127[.]0[.]0[.]1:7444|127.0.0.1:7444|" \
-  deploy/forwarder-pod.yaml > "$HOME/pod.yaml"
-mv "$HOME/pod.yaml" /etc/kubernetes/manifests/weir-forwarder.yaml
-cat /etc/kubernetes/ca.crt "$WEIR_CA" > "$dir/ca.crt"
-cp -p "$conf.direct" "$conf.weir"
-kubectl --kubeconfig "$conf.weir" config set-cluster own --server https://127.0.0.1:7444 \
-  --tls-server-name kubernetes.default.svc --certificate-authority "$dir/ca.crt" --embed-certs
-mv /etc/kubernetes/kubelet.conf{.weir,} && systemctl restart kubelet
-`
-
-func TestScriptTakesOverANodeThatWasMovedByHand(t *testing.T) {
-	m := newMachine(t)
-	ca := filepath.Join(m.dir, "weir-ca.crt")
-	check(t, os.WriteFile(ca, m.weir.chain, 0o600))
-	if out, err := m.bash(t, movedByHand, "", "WEIR="+m.weir.address, "WEIR_CA="+ca, "APISERVER="+m.apiserver.address); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
-	m.assertMoved(t)
-	m.succeed(t, "move", "moved")
-	m.assertMoved(t)
-	m.moveBack(t)
-}
-
 func TestScriptDoesNotRestoreTheKubeconfigOfAnEarlierCluster(t *testing.T) {
 	m := newMachine(t)
 	// `kubeadm reset` leaves this file.

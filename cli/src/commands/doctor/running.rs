@@ -84,7 +84,7 @@ impl Running {
     /// The `--upstream-authorizers` of the processes that serve clients, if they agree.
     pub(super) fn authorizers(&self) -> Option<UpstreamAuthorizers> {
         let reports = self.processes.iter().filter_map(|process| process.status.local_authorization.as_ref());
-        let mut values = reports.filter_map(|report| report.configured.as_ref()?.as_str().parse().ok());
+        let mut values = reports.filter_map(|report| report.configured.as_str().parse().ok());
         let first: UpstreamAuthorizers = values.next()?;
         values.all(|other| other == first).then_some(first)
     }
