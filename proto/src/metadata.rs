@@ -9,7 +9,6 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 
 pub(crate) const CHECKSUM: &str = "weir-checksum";
 pub(crate) const COMPARE: &str = "weir-compare";
-pub(crate) const CONTROLLER_UID: &str = "weir-controller-uid";
 pub(crate) const DEMAND: &str = "weir-demand";
 pub(crate) const EXPECTED_OBJECTS: &str = "weir-expected-objects";
 pub(crate) const EXPIRY: &str = "weir-expiry-bin";

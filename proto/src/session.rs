@@ -11,7 +11,6 @@ mod to_node;
 
 use std::num::NonZeroU32;
 
-use tonic::Response;
 use weir_core::fnv1a64;
 use weir_core::message::{NamesEdit, OpenId};
 use weir_core::{Object, ResourceVersion};
@@ -20,15 +19,7 @@ pub use from_node::{Attached, FlushEntry, FromNode, UnmirroredReason};
 pub use to_node::{Names, Open, ToNode};
 
 use crate::error::ProtocolError;
-use crate::{metadata, wire};
-
-/// The response to `Shard.Session`, with the node's stream of messages.
-pub fn response<T>(messages: T) -> Response<T> {
-    let mut response = Response::new(messages);
-    // Without this flag, a proxy of 0.6.0 responds with 406 to selectors on `controllerUID`.
-    metadata::set_flag(response.metadata_mut(), metadata::CONTROLLER_UID, true);
-    response
-}
+use crate::wire;
 
 /// The number that a node assigns to a mirror, starting at 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

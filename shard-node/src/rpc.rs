@@ -90,7 +90,7 @@ impl Shard for ShardService {
         let (sender, responses) = sender::channel(&self.0.lifecycle);
         let session = session::run(self.0.clone(), request.into_inner(), sender);
         self.0.lifecycle.spawn("session", session);
-        Ok(weir_proto::session::response(responses))
+        Ok(Response::new(responses))
     }
 
     async fn list(&self, request: Request<wire::List>) -> Result<Response<Self::ListStream>, Status> {

@@ -12,7 +12,7 @@ use weir_proto::feed::{
 use weir_proto::read::{ChecksumResponse, Count, CountCall, WindowPoll};
 use weir_proto::{
     Demand, DemandReport, FollowedReports, MirrorRange, NamedInterest, ProtocolError, ProtocolRange,
-    RoutineRelist, session,
+    RoutineRelist,
 };
 
 use crate::samples::{pods, rv};
@@ -154,7 +154,6 @@ fn a_window_call_carries_a_poll_or_a_demand() {
 }
 
 #[test]
-fn a_session_and_a_request_for_followed_feeds_have_flags() {
-    assert_eq!(text(session::response(()).metadata()), "weir-controller-uid=1");
+fn a_request_for_followed_feeds_has_a_flag() {
     assert_eq!(text(FollowedReports::request().metadata()), "weir-followed=1");
 }
