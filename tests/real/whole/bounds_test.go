@@ -54,7 +54,7 @@ func (p *phase) atMost(what string, got, bound int) {
 
 // routineRequests returns the fixed requests of all of weir's processes during a measurement.
 func (p *phase) routineRequests(m *Measurement) int {
-	return int(routineRate * m.Elapsed.Seconds() * float64(p.setup.Processes()))
+	return int(routineRate * m.Elapsed.Seconds() * float64(p.Setup.Processes()))
 }
 
 // checkIdleLoad is for 40 s without a change.
@@ -73,11 +73,11 @@ func (p *phase) checkRecoveryLoad(m *Measurement) {
 	// Mirrors serve the watches, or answer 410 themselves. A tenth may be passed while a mirror reloads.
 	p.atMost("the nodes' watches at the apiserver", m.Count(isNodeWatch), p.Watches/10)
 	// Each kube-proxy's token is checked anew, and the new pods need a few reviews. Local authorization decides the rest.
-	reviews := 2*p.Nodes + p.setup.Servers*reloadReviews
+	reviews := 2*p.Nodes + p.Setup.Servers*reloadReviews
 	p.atMost("reviews", m.Count(isReview), reviews)
 	// A shard node starts a second feed while the first one fails.
-	reloads := p.setup.Servers
-	if p.setup.Shards > 0 {
+	reloads := p.Setup.Servers
+	if p.Setup.Shards > 0 {
 		reloads = 2
 	}
 	p.atMost("the nodes' watches and weir's own requests", m.Count(isNodeWatch)+m.Count(isWeirs),
@@ -90,10 +90,10 @@ func (p *phase) checkRecoveryLoad(m *Measurement) {
 // checkNoMove fails if the apiserver itself has answered one of the programs, so that a forwarder has left weir.
 func (p *phase) checkNoMove(m *Measurement, staying ...Caller) {
 	p.Helper()
-	moved := map[program]bool{}
+	moved := map[string]bool{}
 	for _, r := range m.NodeRequests {
 		if r.Source == FromAPIServer && r.Code < http.StatusInternalServerError && slices.Contains(staying, r.Program) {
-			moved[program{r.Program, r.Node}] = true
+			moved[string(r.Program)+" on "+r.Node] = true
 		}
 	}
 	p.atMost("forwarders that left weir", len(moved), 0)

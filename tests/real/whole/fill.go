@@ -19,8 +19,8 @@ import (
 
 const (
 	image = "weir.test/app:1"
-	// teams is the number of namespaces that the apps share.
-	teams = 10
+	// Teams is the number of namespaces that the apps share.
+	Teams = 10
 	// canary names the objects in the namespace default with which the nodes are checked.
 	canary = "canary"
 	// proxyName is the name of kube-proxy's DaemonSet and service account.
@@ -31,7 +31,7 @@ const (
 var daemonSets = []string{proxyName, "agent"}
 
 func appName(number int) string      { return fmt.Sprint("app-", number) }
-func appNamespace(number int) string { return fmt.Sprint("team-", number%teams) }
+func appNamespace(number int) string { return fmt.Sprint("team-", number%Teams) }
 
 // Pods returns the number of the cluster's pods.
 func (s Shape) Pods() int { return s.Apps*s.Replicas + s.Nodes*len(daemonSets) }
@@ -48,7 +48,7 @@ func (c *Cluster) fill(ctx context.Context) error {
 		return err
 	}
 	// The scheduler would crowd the first nodes.
-	if err := c.Await(ctx, "the registration of the nodes", func() error { return c.checkSchedulable(ctx) }); err != nil {
+	if err := c.Await(ctx, "the registration of the nodes", func() error { return c.CheckSchedulable(ctx) }); err != nil {
 		return err
 	}
 	pods, err := c.observePods(ctx)
@@ -66,7 +66,8 @@ func (c *Cluster) fill(ctx context.Context) error {
 	return errors.Join(c.createAppServices(ctx), c.issueProxyTokens(ctx))
 }
 
-func (c *Cluster) checkSchedulable(ctx context.Context) error {
+// CheckSchedulable fails unless all nodes are registered and can take pods.
+func (c *Cluster) CheckSchedulable(ctx context.Context) error {
 	nodes, err := c.Admin.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return err
@@ -95,7 +96,7 @@ func (c *Cluster) createFixedObjects(ctx context.Context) error {
 		create(ctx, c.Admin.DiscoveryV1().EndpointSlices(metav1.NamespaceDefault).Create,
 			&discoveryv1.EndpointSlice{ObjectMeta: named(canary), AddressType: discoveryv1.AddressTypeIPv4}),
 	}
-	for n := range min(teams, c.Apps) {
+	for n := range min(Teams, c.Apps) {
 		errs = append(errs, create(ctx, core.Namespaces().Create, &corev1.Namespace{ObjectMeta: named(appNamespace(n))}))
 	}
 	return errors.Join(errs...)

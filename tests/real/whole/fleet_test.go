@@ -92,8 +92,7 @@ func (p *phase) loadOfHollowNodes(setup Setup) nodeLoad {
 		return err
 	})
 	// The fleet has no controllers either.
-	p.processes.stop(Controllers, 0)
-	p.processes.stop(Nodes, wait.Timeout)
+	p.StopControllersAndNodes()
 	restart := p.measure(start)
 	// These nodes are too young to renew a watch or to report their status, so those are added at their mean rates.
 	later := p.renewalsPerSecond(first.NodeRequests) + float64(p.Nodes)/statusInterval.Seconds()
@@ -122,7 +121,7 @@ func count(requests []NodeRequest, matches func(NodeRequest) bool) (count float6
 // renewalsPerSecond is the rate at which these watches will time out.
 func (p *phase) renewalsPerSecond(requests []NodeRequest) (rate float64) {
 	for _, r := range requests {
-		if !r.isOpenedWatch() {
+		if !r.IsOpenedWatch() {
 			continue
 		}
 		target, err := url.Parse(r.URI)
@@ -141,7 +140,7 @@ func (p *phase) loadOfFleet(setup Setup) nodeLoad {
 	// The endpoint is in this test's own network namespace.
 	run, err := generator.Start(p.ctx, cluster.WeirBinary(), p.Plane.Dir, "fleet", "--kubeconfig", kubeconfig, "--i-own-this-cluster", "--no-metrics",
 		"--node-certificates", "--agents=0", "--immutable=0", "--pod-starts=3", fmt.Sprint("--nodes=", p.Nodes),
-		fmt.Sprint("--pods-per-node=", p.Pods()/p.Nodes), fmt.Sprint("--services=", p.Apps), fmt.Sprint("--namespaces=", teams),
+		fmt.Sprint("--pods-per-node=", p.Pods()/p.Nodes), fmt.Sprint("--services=", p.Apps), fmt.Sprint("--namespaces=", Teams),
 		fmt.Sprintf("--duration=%dms", fleetPhaseTime.Milliseconds()), fmt.Sprintf("--restart-over=%dms", p.fleetSpread().Milliseconds()))
 	p.must(err)
 	defer run.Close()

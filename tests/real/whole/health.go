@@ -137,7 +137,7 @@ func (c *Cluster) CheckSources(name Caller, allowed ...Source) error {
 
 // UsualSource returns the source of a program's watches while nothing fails.
 func (c *Cluster) UsualSource(name Caller) Source {
-	if c.usesWeir(name) {
+	if c.UsesWeir(name) {
 		return FromMirror
 	}
 	return FromAPIServer

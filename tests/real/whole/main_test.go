@@ -48,7 +48,7 @@ func runPhase(t *testing.T, name string, setup Setup, steps func(*phase)) {
 		ctx, cancel := signal.NotifyContext(t.Context(), os.Interrupt, syscall.SIGTERM)
 		defer cancel()
 		p := &phase{T: t, Cluster: startOnce(ctx, t), ctx: ctx}
-		isReused := shared.isHealthy && p.setup == setup
+		isReused := shared.isHealthy && p.Setup == setup
 		shared.isHealthy = false
 		if !isReused {
 			p.deploy(setup)
@@ -94,7 +94,7 @@ func (p *phase) deploy(setup Setup) {
 	p.must(p.StartNodes(p.ctx, spread))
 	p.must(p.StartControllers(p.ctx))
 	// An earlier phase that has failed may have left nodes NotReady.
-	p.must(p.Await(p.ctx, "ready nodes", func() error { return p.checkSchedulable(p.ctx) }))
+	p.must(p.Await(p.ctx, "ready nodes", func() error { return p.CheckSchedulable(p.ctx) }))
 	for _, program := range programs {
 		p.must(p.CheckSources(program, p.UsualSource(program)))
 	}
@@ -102,7 +102,7 @@ func (p *phase) deploy(setup Setup) {
 }
 
 func (p *phase) usualSources(program Caller) []Source {
-	if p.usesWeir(program) {
+	if p.UsesWeir(program) {
 		return atWeir
 	}
 	return []Source{FromAPIServer}
@@ -139,7 +139,7 @@ const heartbeatInterval = 10 * time.Second
 
 // logHeartbeats shows how close a node came to the 50 s after which it is NotReady.
 func (p *phase) logHeartbeats(since time.Time) {
-	requests, err := p.requests.since(since)
+	requests, err := p.NodeRequestsSince(since)
 	p.must(err)
 	var longest time.Duration
 	last := map[string]time.Time{}

@@ -21,8 +21,8 @@ import (
 const (
 	// sumsAddress is where cmd/hollow reports the EndpointSlices of its kube-proxies.
 	sumsAddress = "127.0.0.1:9100"
-	// checkInterval is at least the time between two checks of a forwarder.
-	checkInterval = 20 * time.Second
+	// CheckInterval is at least the time between two checks of a forwarder.
+	CheckInterval = 20 * time.Second
 )
 
 // hollowPlan and hollowNode are the input of cmd/hollow, which explains their fields.
@@ -42,7 +42,7 @@ func nodeName(number int) string { return fmt.Sprint("node-", number) }
 // StartForwarders starts the forwarders of the installed weir one after another within the spread, so that their checks are out of
 // step. The start of so many HAProxies takes seconds of CPU time, which a real cluster spreads over its machines.
 func (c *Cluster) StartForwarders(ctx context.Context, spread time.Duration) error {
-	if !c.usesWeir(KubeProxy) {
+	if !c.UsesWeir(KubeProxy) {
 		return nil
 	}
 	began := time.Now()
@@ -77,17 +77,18 @@ func (c *Cluster) startForwardersOf(node int) error {
 		return err
 	}
 	var errs []error
-	if c.usesWeir(KubeProxy) {
+	if c.UsesWeir(KubeProxy) {
 		errs = append(errs, start(proxyForwarderPort, "CLIENTS=tokens"))
 	}
-	if c.usesWeir(Kubelet) {
+	if c.UsesWeir(Kubelet) {
 		errs = append(errs, start(kubeletForwarderPort))
 	}
 	return errors.Join(errs...)
 }
 
-func (c *Cluster) usesWeir(program Caller) bool {
-	return c.setup != Direct && !c.setup.LeavesNodes && (program == KubeProxy || !c.setup.IsManaged)
+// UsesWeir reports whether the setup puts a forwarder before the program.
+func (c *Cluster) UsesWeir(program Caller) bool {
+	return c.Setup != Direct && !c.Setup.LeavesNodes && (program == KubeProxy || !c.Setup.IsManaged)
 }
 
 func (c *Cluster) startHollow(spread time.Duration) error {
@@ -122,7 +123,7 @@ func (c *Cluster) startHollow(spread time.Duration) error {
 func (c *Cluster) planNode(number int) (hollowNode, error) {
 	name, address := nodeName(number), nodeAddress(number)
 	server := func(program Caller, forwarderPort int) string {
-		if c.usesWeir(program) {
+		if c.UsesWeir(program) {
 			return "https://" + hostPort(address, forwarderPort)
 		}
 		return "https://" + hostPort(address, cluster.APIServerPort)

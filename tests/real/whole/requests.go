@@ -42,8 +42,14 @@ type NodeRequest struct {
 	Source   Source
 }
 
-func (r NodeRequest) isOpenedWatch() bool {
+// IsOpenedWatch reports whether the request is a watch or a streaming list that got 200.
+func (r NodeRequest) IsOpenedWatch() bool {
 	return r.Code == http.StatusOK && (r.Verb == "watch" || r.Verb == "streaming list")
+}
+
+// NodeRequestsSince returns the nodes' requests that began from start on, in the order of their responses.
+func (c *Cluster) NodeRequestsSince(start time.Time) ([]NodeRequest, error) {
+	return c.requests.since(start)
 }
 
 // requestLog reads each line once, and keeps it.
@@ -125,7 +131,7 @@ type program struct {
 func mainWatches(requests []NodeRequest) map[program]Source {
 	sources := map[program]Source{}
 	for _, r := range requests {
-		if r.isOpenedWatch() && (r.Resource == "pods" || r.Resource == "endpointslices") {
+		if r.IsOpenedWatch() && (r.Resource == "pods" || r.Resource == "endpointslices") {
 			sources[program{r.Program, r.Node}] = r.Source
 		}
 	}
@@ -140,7 +146,7 @@ func countInformers(requests []NodeRequest) int {
 	}
 	informers := map[informer]bool{}
 	for _, r := range requests {
-		if target, err := url.Parse(r.URI); err == nil && r.isOpenedWatch() {
+		if target, err := url.Parse(r.URI); err == nil && r.IsOpenedWatch() {
 			informers[informer{program{r.Program, r.Node}, target.Path, target.Query().Get("fieldSelector")}] = true
 		}
 	}

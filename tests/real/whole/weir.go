@@ -60,7 +60,7 @@ type weirPod struct {
 
 // Endpoint returns weir's Service, or the apiserver if weir is not installed.
 func (c *Cluster) Endpoint() client.Endpoint {
-	if c.setup == Direct {
+	if c.Setup == Direct {
 		return c.Plane.A.Direct()
 	}
 	return client.Endpoint{Name: "weir", URL: "https://" + hostPort(apiserverAddress, weirPort), CA: c.Plane.ServerCA()}
@@ -68,7 +68,7 @@ func (c *Cluster) Endpoint() client.Endpoint {
 
 // InstallWeir starts weir in a stopped cluster, and waits until it is ready. The nodes use it from their next start.
 func (c *Cluster) InstallWeir(ctx context.Context, setup Setup) error {
-	if c.setup = setup; setup == Direct {
+	if c.Setup = setup; setup == Direct {
 		return nil
 	}
 	if err := c.authorizeWeir(ctx); err != nil {
@@ -94,7 +94,7 @@ func (c *Cluster) authorizeWeir(ctx context.Context) error {
 	}
 	const account = weirNamespace + ":" + weirAccount
 	scope := "--mirror=secrets"
-	if c.setup.IsManaged {
+	if c.Setup.IsManaged {
 		scope = "--tokens-only"
 	}
 	rbac := c.Plane.WeirCommand(ctx, "rbac", "--built-in", "--local-authorization", scope,
@@ -126,7 +126,7 @@ func (c *Cluster) IssueFrontProxyCertificate(lifetime time.Duration) error {
 // StartWeirs starts the servers that the setup lacks, and adds them to the Service once they are ready.
 func (c *Cluster) StartWeirs(ctx context.Context) error {
 	var started []weirPod
-	for range c.setup.Servers - len(c.weirs) {
+	for range c.Setup.Servers - len(c.weirs) {
 		address := weirAddress(c.weirsSoFar)
 		process, err := c.StartProcess(Weir, fmt.Sprint("weir-", c.weirsSoFar), weirCommand(c.serverArguments(address)))
 		if err != nil {
@@ -162,14 +162,14 @@ func (p weirPod) checkReady() error {
 // commonArguments are those that the chart gives every process.
 func (c *Cluster) commonArguments() []string {
 	preload := "pods:protobuf"
-	if c.usesWeir(KubeProxy) {
+	if c.UsesWeir(KubeProxy) {
 		preload += ",services:protobuf,endpointslices:protobuf,nodes:protobuf,servicecidrs:protobuf"
 	}
-	if !c.setup.IsManaged {
+	if !c.Setup.IsManaged {
 		preload += ",configmaps:protobuf,secrets:protobuf"
 	}
 	args := []string{"--kubeconfig", c.file("weir.kubeconfig"), "--discover-apiservers", "--memory-limit", "4Gi", "--preload", preload}
-	for n := range c.setup.Shards * shardReplicas {
+	for n := range c.Setup.Shards * shardReplicas {
 		args = append(args, "--node", c.shardOf(n)+"="+shardAddress(n))
 	}
 	return args
@@ -177,14 +177,14 @@ func (c *Cluster) commonArguments() []string {
 
 func (c *Cluster) serverArguments(address string) []string {
 	subcommand := "serve"
-	if c.setup.Shards > 0 {
+	if c.Setup.Shards > 0 {
 		subcommand = "proxy"
 	}
 	args := slices.Concat([]string{subcommand}, c.commonArguments(), []string{
 		"--listen", hostPort(address, weirPort), "--admin", hostPort(address, adminPort), "--siblings", hostPort(siblingsName, adminPort),
 		"--tls-cert-file", c.Plane.PKIFile("server.crt"), "--tls-private-key-file", c.Plane.PKIFile("server.key"),
 	})
-	if c.setup.IsManaged {
+	if c.Setup.IsManaged {
 		return append(args, "--upstream-authorizers", "none")
 	}
 	return append(args, "--client-ca-file", c.Plane.PKIFile("ca.crt"),
@@ -198,7 +198,7 @@ func weirCommand(args []string) *exec.Cmd {
 }
 
 func (c *Cluster) shardOf(node int) string {
-	return fmt.Sprint(node%c.setup.Shards, "/", c.setup.Shards)
+	return fmt.Sprint(node%c.Setup.Shards, "/", c.Setup.Shards)
 }
 
 func shardAddress(node int) string { return hostPort("127.0.0.1", 7000+node) }

@@ -33,6 +33,8 @@ type Cluster struct {
 	Plane *cluster.Cluster
 	// Admin reaches the apiserver directly. The audit log leaves out its requests.
 	Admin *kubernetes.Clientset
+	// Setup is the one that InstallWeir has installed.
+	Setup Setup
 	// Watches is the number of the nodes' open watches after their last start.
 	Watches int
 
@@ -40,7 +42,6 @@ type Cluster struct {
 	audit       *audit.Log
 	requests    requestLog
 	processes   processTable
-	setup       Setup
 	weirs       []weirPod         // the endpoints of weir's Service
 	weirsSoFar  int               // numbers the addresses of weir's pods
 	proxyTokens map[string]string // by node
@@ -96,14 +97,19 @@ func (c *Cluster) prepare(ctx context.Context) (err error) {
 	return c.Stop()
 }
 
-// Stop stops everything but etcd and the apiserver, and ends every fault of the network. The nodes keep their containers.
-func (c *Cluster) Stop() error {
+// StopControllersAndNodes leaves weir and the forwarders running.
+func (c *Cluster) StopControllersAndNodes() {
 	c.processes.stop(Controllers, 0)
 	c.processes.stop(Nodes, wait.Timeout)
+}
+
+// Stop stops everything but etcd and the apiserver, and ends every fault of the network. The nodes keep their containers.
+func (c *Cluster) Stop() error {
+	c.StopControllersAndNodes()
 	for _, role := range []Role{Listeners, Forwarders, Weir, Balancer} {
 		c.processes.stop(role, 0)
 	}
-	c.setup, c.weirs = Direct, nil
+	c.Setup, c.weirs = Direct, nil
 	return resetRules()
 }
 

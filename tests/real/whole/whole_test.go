@@ -32,12 +32,12 @@ func TestFaults(t *testing.T) {
 
 func (p *phase) idle() {
 	m := p.measure(func() error {
-		wait.Sleep(p.ctx, 2*checkInterval)
+		wait.Sleep(p.ctx, 2*CheckInterval)
 		return p.ctx.Err()
 	})
 	p.checkIdleLoad(m)
 	for _, program := range programs {
-		if p.usesWeir(program) {
+		if p.UsesWeir(program) {
 			p.checkNoMove(m, program)
 		}
 		p.checkAt(program, p.UsualSource(program))
@@ -79,10 +79,10 @@ func (p *phase) crashOneWeir() {
 			return err
 		}
 		// Every forwarder checks once before the process is replaced.
-		wait.Sleep(p.ctx, time.Until(crashed.Add(checkInterval)))
+		wait.Sleep(p.ctx, time.Until(crashed.Add(CheckInterval)))
 		return p.StartWeirs(p.ctx)
 	})
-	if !slices.ContainsFunc(m.NodeRequests, NodeRequest.isOpenedWatch) {
+	if !slices.ContainsFunc(m.NodeRequests, NodeRequest.IsOpenedWatch) {
 		p.Error("the crash has ended no watch")
 	}
 	// The goal is 400 of 4,500. The other process has every mirror, so no fixed part is needed.
@@ -115,7 +115,7 @@ func (p *phase) cutOff(verdict Verdict) {
 
 func (p *phase) loseAllWeirs() {
 	m := p.measure(func() error {
-		if err := p.KillWeirs(p.ctx, p.setup.Servers); err != nil {
+		if err := p.KillWeirs(p.ctx, p.Setup.Servers); err != nil {
 			return err
 		}
 		return p.awaitMove(programs, FromAPIServer)
