@@ -8,5 +8,5 @@ if [ ! -x "$tools/bin/ruff" ]; then
   python3 -m venv --clear "$tools"
   "$tools/bin/pip" install --quiet --disable-pip-version-check "ruff==$version"
 fi
-exempt=tests/real/clients/python/follow.py,tests/real/nodes/clients/python/main.py
+exempt=tests/real/unmodified/python/follow.py,tests/real/nodes/clients/python/main.py
 "$tools/bin/ruff" check --no-cache --extend-exclude "target,$exempt" .

@@ -6,8 +6,8 @@
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 cd "$here"
-key=$(cat {,older/}go.sum cmd/{etcd,kube-apiserver,kubectl,controllers,e2e,kube-controller-manager,kube-scheduler}/main.go cmd/hollow/*.go \
-  older/main.go build.sh | sha256sum | cut -c1-16)
+key=$(cat go.sum cmd/{etcd,kube-apiserver,kubectl,controllers,e2e,kube-controller-manager,kube-scheduler}/main.go cmd/hollow/*.go \
+  cmd/kube-apiserver-older/{go.sum,main.go} build.sh | sha256sum | cut -c1-16)
 out=${WEIR_REAL_BIN:-$HOME/.cache/weir-real}/$key
 mkdir -p "$out"
 
@@ -51,7 +51,7 @@ for name in "$@"; do
   [ ! -x "$out/$name" ] || continue
   case $name in
     e2e) program e2e . ./cmd/e2e -overlay <(overlay) ;;
-    kube-apiserver-older) program "$name" older . ;;
+    kube-apiserver-older) program "$name" "cmd/$name" . ;;
     *) program "$name" . "./cmd/$name" ;;
   esac
 done

@@ -16,10 +16,10 @@ import (
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/events"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/fakeevents"
+	"weir.dev/tests/real/internal/wait"
 )
 
 const (
@@ -91,10 +91,10 @@ func wantedLog(pod string) (lines []string) {
 }
 
 func storePastEvents(t *testing.T, c *cluster.Cluster) {
-	store, err := events.OpenStore(t.Context(), c)
+	store, err := fakeevents.OpenStore(t.Context(), c)
 	must(t, err)
 	defer store.Close()
-	must(t, store.Fill(t.Context(), pastEvents, func(n int) *corev1.Event { return events.New(namespace, fmt.Sprint("past-", n/5), n) }))
+	must(t, store.Fill(t.Context(), pastEvents, func(n int) *corev1.Event { return fakeevents.New(namespace, fmt.Sprint("past-", n/5), n) }))
 }
 
 // allowRunner gives Bob the permissions of Airflow's workers, in one namespace.
@@ -111,7 +111,7 @@ func allowRunner(t *testing.T, c *cluster.Cluster, admin *client.Client) {
 	bob := c.Upstream(cluster.BobToken, "setup")
 	defer bob.Close()
 	wait.Eventually(t, "the runner may list Events", wait.Timeout, func() error {
-		_, err := bob.Write(t.Context(), http.MethodGet, events.Path(namespace), nil)
+		_, err := bob.Write(t.Context(), http.MethodGet, fakeevents.Path(namespace), nil)
 		return err
 	})
 }
@@ -126,11 +126,11 @@ func startPod(ctx context.Context, admin *client.Client, r *runner, pod string) 
 		return err
 	}
 	for n, step := range startSteps {
-		event := events.New(namespace, pod, n)
+		event := fakeevents.New(namespace, pod, n)
 		event.Reason, event.Message = step.reason, step.reason+" "+pod
 		body, err := json.Marshal(event)
 		if err == nil {
-			_, err = admin.Write(ctx, http.MethodPost, events.Path(namespace), body)
+			_, err = admin.Write(ctx, http.MethodPost, fakeevents.Path(namespace), body)
 		}
 		if err != nil {
 			return err

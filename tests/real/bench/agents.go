@@ -14,8 +14,8 @@ import (
 	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 // agentGroup has the agents' permissions, for users that are not service accounts.

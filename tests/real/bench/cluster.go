@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"weir.dev/tests/real/whole"
+	"weir.dev/tests/real/internal/kubemark"
 )
 
 const (
@@ -36,7 +36,7 @@ const (
 type clusterRun struct {
 	settings
 	plan    clusterPlan
-	cluster *whole.Cluster
+	cluster *kubemark.Cluster
 	table   *clusterTable
 	tokens  []string // of the listeners
 	// faults are the checks that failed after a row was measured.
@@ -55,7 +55,7 @@ func runCluster(ctx context.Context, s settings) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(prepareProfiles(s.profiles), whole.Isolate()); err != nil {
+	if err := errors.Join(prepareProfiles(s.profiles), kubemark.Isolate()); err != nil {
 		return err
 	}
 	if plan.scrapes != "" {
@@ -64,7 +64,7 @@ func runCluster(ctx context.Context, s settings) error {
 		}
 	}
 	began, hardware := time.Now(), machine()
-	c, err := whole.Start(ctx, whole.Shape{Nodes: plan.nodes, Apps: (plan.nodes + 1) / 2, Replicas: appReplicas})
+	c, err := kubemark.Start(ctx, kubemark.Shape{Nodes: plan.nodes, Apps: (plan.nodes + 1) / 2, Replicas: appReplicas})
 	if err != nil {
 		return err
 	}
@@ -202,7 +202,7 @@ func (t *clusterTurn) outage(ctx context.Context) error {
 	if err := t.cluster.StartBalancer(); err != nil {
 		return err
 	}
-	var canaries *whole.Canaries
+	var canaries *kubemark.Canaries
 	load := func() (err error) {
 		if err := t.cluster.Outage(ctx, scale(t.settings, outageTime)); err != nil {
 			return err
@@ -236,13 +236,13 @@ func (t *clusterTurn) addRow(ctx context.Context, phase string, load func() erro
 	}
 	note("pods did not start", errPods)
 	// After an outage, direct kube-proxies may still back off.
-	if phase != outagePhase || t.side.setup != whole.Direct {
+	if phase != outagePhase || t.side.setup != kubemark.Direct {
 		note("kube-proxies fell behind", t.cluster.AwaitCurrentProxies(ctx))
 	}
 	note("nodes did not stay Ready", t.cluster.CheckStayedReady(ctx, readiness))
 	note("not served by mirrors", errors.Join(
-		t.cluster.CheckSources(whole.Kubelet, t.cluster.UsualSource(whole.Kubelet)),
-		t.cluster.CheckSources(whole.KubeProxy, t.cluster.UsualSource(whole.KubeProxy)),
+		t.cluster.CheckSources(kubemark.Kubelet, t.cluster.UsualSource(kubemark.Kubelet)),
+		t.cluster.CheckSources(kubemark.KubeProxy, t.cluster.UsualSource(kubemark.KubeProxy)),
 	))
 	listeners, err := t.awaitListeners(ctx, func(s listenerStatus) bool { return s.Behind == 0 })
 	note("listeners fell behind", err)

@@ -13,9 +13,9 @@ import (
 	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"weir.dev/tests/real/audit"
-	"weir.dev/tests/real/events"
-	"weir.dev/tests/real/whole"
+	"weir.dev/tests/real/internal/audit"
+	"weir.dev/tests/real/internal/fakeevents"
+	"weir.dev/tests/real/internal/kubemark"
 )
 
 const (
@@ -34,7 +34,7 @@ const (
 
 // jobsRun is the phase's state across the sides.
 type jobsRun struct {
-	store  *events.Store
+	store  *fakeevents.Store
 	tokens map[string]string // by runner
 	rows   strings.Builder
 }
@@ -46,7 +46,7 @@ func (r *clusterRun) runJobs(ctx context.Context, conditions string) error {
 	if len(sides) == 0 {
 		return nil
 	}
-	store, err := events.OpenStore(ctx, r.cluster.Plane)
+	store, err := fakeevents.OpenStore(ctx, r.cluster.Plane)
 	if err != nil {
 		return err
 	}
@@ -75,7 +75,7 @@ func (r *clusterRun) runJobs(ctx context.Context, conditions string) error {
 			return err
 		}
 	}
-	return store.Clear(ctx, whole.JobsNamespace)
+	return store.Clear(ctx, kubemark.JobsNamespace)
 }
 
 func (r *clusterRun) addJobRunners(ctx context.Context) (map[string]string, error) {
@@ -85,11 +85,11 @@ func (r *clusterRun) addJobRunners(ctx context.Context) (map[string]string, erro
 	}
 	var accounts []rbacv1.Subject
 	for name := range tokens {
-		accounts = append(accounts, rbacv1.Subject{Kind: rbacv1.ServiceAccountKind, Namespace: whole.JobsNamespace, Name: name})
+		accounts = append(accounts, rbacv1.Subject{Kind: rbacv1.ServiceAccountKind, Namespace: kubemark.JobsNamespace, Name: name})
 	}
 	role, binding := runnerRole(accounts...)
-	_, errRole := r.cluster.Admin.RbacV1().Roles(whole.JobsNamespace).Create(ctx, role, metav1.CreateOptions{})
-	_, errBinding := r.cluster.Admin.RbacV1().RoleBindings(whole.JobsNamespace).Create(ctx, binding, metav1.CreateOptions{})
+	_, errRole := r.cluster.Admin.RbacV1().Roles(kubemark.JobsNamespace).Create(ctx, role, metav1.CreateOptions{})
+	_, errBinding := r.cluster.Admin.RbacV1().RoleBindings(kubemark.JobsNamespace).Create(ctx, binding, metav1.CreateOptions{})
 	return tokens, errors.Join(errRole, errBinding)
 }
 
@@ -99,7 +99,7 @@ func (t *clusterTurn) runJobs(ctx context.Context, jobs *jobsRun) error {
 		first[n] = fmt.Sprint("first-", n)
 	}
 	// The first jobs' start adds about as many as are left out here.
-	if err := storeEvents(ctx, jobs.store, whole.JobsNamespace, scale(t.settings, anHourOfEvents)-len(first)*eventsOfPod); err != nil {
+	if err := storeEvents(ctx, jobs.store, kubemark.JobsNamespace, scale(t.settings, anHourOfEvents)-len(first)*eventsOfPod); err != nil {
 		return err
 	}
 	if err := t.start(ctx, true); err != nil {
@@ -123,7 +123,7 @@ func (t *clusterTurn) runJobs(ctx context.Context, jobs *jobsRun) error {
 	return nil
 }
 
-func (t *clusterTurn) measureJobs(ctx context.Context, runners *jobRunners) (m *whole.Measurement, lists *samples, err error) {
+func (t *clusterTurn) measureJobs(ctx context.Context, runners *jobRunners) (m *kubemark.Measurement, lists *samples, err error) {
 	if err := sleep(ctx, jobsWarmUp); err != nil {
 		return nil, nil, err
 	}
@@ -137,18 +137,18 @@ func (t *clusterTurn) measureJobs(ctx context.Context, runners *jobRunners) (m *
 }
 
 // jobsRow returns a side's line of Markdown.
-func jobsRow(side string, m *whole.Measurement, lists *samples) string {
-	seconds := func(role whole.Role) string {
+func jobsRow(side string, m *kubemark.Measurement, lists *samples) string {
+	seconds := func(role kubemark.Role) string {
 		if m.ResidentBytes[role] == 0 {
 			return "–"
 		}
 		return fmt.Sprintf("%.1f", m.CPU[role].Seconds())
 	}
 	passed := m.Count(func(e audit.Entry) bool {
-		return e.Verb == "list" && e.ObjectRef.Resource == "events" && slices.Contains([]whole.Caller{airflowRunner, gitLabRunner}, whole.CallerOf(e))
+		return e.Verb == "list" && e.ObjectRef.Resource == "events" && slices.Contains([]kubemark.Caller{airflowRunner, gitLabRunner}, kubemark.CallerOf(e))
 	})
 	var line strings.Builder
-	table{&line}.add(jobsPhase, side, seconds(whole.APIServer), seconds(whole.Etcd), seconds(whole.Weir), len(lists.latency), passed,
+	table{&line}.add(jobsPhase, side, seconds(kubemark.APIServer), seconds(kubemark.Etcd), seconds(kubemark.Weir), len(lists.latency), passed,
 		millis(lists.latency.p50()), millis(lists.latency.p99()))
 	return line.String()
 }

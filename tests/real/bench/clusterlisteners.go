@@ -12,7 +12,7 @@ import (
 	"os"
 	"os/exec"
 
-	"weir.dev/tests/real/whole"
+	"weir.dev/tests/real/internal/kubemark"
 )
 
 // issueTokens adds tokens until there are so many.
@@ -40,7 +40,7 @@ func (t *clusterTurn) startListeners(ctx context.Context) error {
 	}
 	command := exec.Command(self, listenersCommand)
 	command.Stdin, command.Env = bytes.NewReader(input), []string{"GOMAXPROCS=1", "GOGC=300"}
-	process, err := t.cluster.StartProcess(whole.Listeners, listenersCommand, command)
+	process, err := t.cluster.StartProcess(kubemark.Listeners, listenersCommand, command)
 	if err != nil {
 		return err
 	}

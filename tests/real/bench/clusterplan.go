@@ -11,8 +11,8 @@ import (
 	"strconv"
 	"strings"
 
-	"weir.dev/tests/real/modes"
-	"weir.dev/tests/real/whole"
+	"weir.dev/tests/real/internal/kubemark"
+	"weir.dev/tests/real/internal/modes"
 )
 
 const (
@@ -38,10 +38,10 @@ var clusterPhases = []string{restartPhase, idlePhase, rolloutPhase, slicesPhase,
 
 type clusterSide struct {
 	name  string
-	setup whole.Setup
+	setup kubemark.Setup
 }
 
-var clusterSides = []clusterSide{{"direct", whole.Direct}, {"weir", whole.Kubeadm}, {"managed", whole.Managed}, {"runners", whole.Runners}}
+var clusterSides = []clusterSide{{"direct", kubemark.Direct}, {"weir", kubemark.Kubeadm}, {"managed", kubemark.Managed}, {"runners", kubemark.Runners}}
 
 type clusterPlan struct {
 	nodes  int
@@ -86,7 +86,7 @@ func readClusterPlan(s settings) (clusterPlan, error) {
 	slices.Sort(p.sizes)
 	sides, weirs := selection("CLUSTER_SIDES", sideNames()), os.Getenv("CLUSTER_WEIRS")
 	for _, side := range clusterSides {
-		if side.setup == whole.Kubeadm && weirs != "" {
+		if side.setup == kubemark.Kubeadm && weirs != "" {
 			side.setup.Servers = number("CLUSTER_WEIRS", weirs, 1)
 		}
 		if len(sides) == 0 || slices.Contains(sides, side.name) {
@@ -117,12 +117,12 @@ func (p clusterPlan) sidesWithJobs() []clusterSide {
 	if len(p.phases) > 0 && !slices.Contains(p.phases, jobsPhase) {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(p.sides), func(side clusterSide) bool { return side.setup == whole.Managed })
+	return slices.DeleteFunc(slices.Clone(p.sides), func(side clusterSide) bool { return side.setup == kubemark.Managed })
 }
 
 // phasesOf returns the phases of a side at a size, in their order and without the jobs.
 func (p clusterPlan) phasesOf(size int, side clusterSide) []string {
-	if side.setup == whole.Runners {
+	if side.setup == kubemark.Runners {
 		return nil
 	}
 	hasListeners := size > p.nodes

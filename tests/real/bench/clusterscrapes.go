@@ -11,12 +11,12 @@ import (
 	"os"
 	"path/filepath"
 
-	"weir.dev/tests/real/whole"
+	"weir.dev/tests/real/internal/kubemark"
 )
 
 // measure runs a phase. With CLUSTER_SCRAPES, it also saves the apiserver's metrics from before and after the metered interval, and
 // the phase's costs. A file that cannot be saved fails the benchmark at its end.
-func (t *clusterTurn) measure(ctx context.Context, phase string, load func() error) (*whole.Measurement, error) {
+func (t *clusterTurn) measure(ctx context.Context, phase string, load func() error) (*kubemark.Measurement, error) {
 	if t.plan.scrapes == "" {
 		return t.cluster.Measure(load)
 	}
@@ -47,13 +47,13 @@ func (t *clusterTurn) saveScrape(ctx context.Context, phase, moment string) erro
 }
 
 // saveCosts appends the size, the phase, the side, the seconds, and the CPU seconds of the apiserver and of weir.
-func (t *clusterTurn) saveCosts(phase string, m *whole.Measurement) error {
+func (t *clusterTurn) saveCosts(phase string, m *kubemark.Measurement) error {
 	file, err := os.OpenFile(filepath.Join(t.plan.scrapes, "costs.tsv"), os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o644)
 	if err != nil {
 		return err
 	}
 	_, err = fmt.Fprintf(file, "%d\t%s\t%s\t%.3f\t%.3f\t%.3f\n",
-		t.size, phase, t.side.name, m.Elapsed.Seconds(), m.CPU[whole.APIServer].Seconds(), m.CPU[whole.Weir].Seconds())
+		t.size, phase, t.side.name, m.Elapsed.Seconds(), m.CPU[kubemark.APIServer].Seconds(), m.CPU[kubemark.Weir].Seconds())
 	return errors.Join(err, file.Close())
 }
 

@@ -9,7 +9,7 @@ import (
 	"os"
 	"time"
 
-	"weir.dev/tests/real/whole"
+	"weir.dev/tests/real/internal/kubemark"
 )
 
 // sliceRoundTime is the period of the heartbeats and of weir's probes, so that each round has the same idle cost.
@@ -34,7 +34,7 @@ func (t *clusterTurn) deliverSlices(ctx context.Context) error {
 			return err
 		}
 	}
-	weir := server{name: "weir", pids: t.cluster.PIDs(whole.Weir)}
+	weir := server{name: "weir", pids: t.cluster.PIDs(kubemark.Weir)}
 	idle, elapsed, err := meterCPU([][]int{weir.pids}, func() error { return sleep(ctx, scale(t.settings, sliceRoundTime)) })
 	if err != nil {
 		return err
@@ -64,7 +64,7 @@ func (t *clusterTurn) deliverSlices(ctx context.Context) error {
 
 func (t *clusterTurn) compareDeliveries(ctx context.Context, weir server, idleCores float64, round sliceRound) error {
 	var eventBytes int
-	used, elapsed, err := meterCPU([][]int{weir.pids, t.cluster.PIDs(whole.Listeners), t.cluster.PIDs(whole.Nodes)}, func() (err error) {
+	used, elapsed, err := meterCPU([][]int{weir.pids, t.cluster.PIDs(kubemark.Listeners), t.cluster.PIDs(kubemark.Nodes)}, func() (err error) {
 		eventBytes, err = t.changeSlices(ctx, round)
 		return err
 	})

@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"strings"
 
-	"weir.dev/tests/real/whole"
+	"weir.dev/tests/real/internal/kubemark"
 )
 
 const clusterCommand = "make bench-cluster"
@@ -23,7 +23,7 @@ var clusterLoads = []struct{ phase, title string }{
 type clusterRow struct {
 	size        int
 	phase, side string
-	measured    *whole.Measurement
+	measured    *kubemark.Measurement
 	starts      latencies
 	// remarks name the checks that failed.
 	remarks []string
@@ -38,15 +38,15 @@ func (r clusterRow) String() string {
 			title = load.title
 		}
 	}
-	if m.ResidentBytes[whole.Weir] > 0 {
-		weir = fmt.Sprintf("%.1f", m.CPU[whole.Weir].Seconds())
+	if m.ResidentBytes[kubemark.Weir] > 0 {
+		weir = fmt.Sprintf("%.1f", m.CPU[kubemark.Weir].Seconds())
 	}
 	if len(r.starts) > 0 {
 		median, tail = fmt.Sprintf("%.1f", r.starts.p50().Seconds()), fmt.Sprintf("%.1f", r.starts.p99().Seconds())
 	}
 	var line strings.Builder
-	table{&line}.add(r.size, title, withRemark(r.side, strings.Join(r.remarks, ", ")), fmt.Sprintf("%.1f", m.CPU[whole.APIServer].Seconds()),
-		int(m.ResidentBytes[whole.APIServer]>>20), len(m.Upstream), weir, median, tail)
+	table{&line}.add(r.size, title, withRemark(r.side, strings.Join(r.remarks, ", ")), fmt.Sprintf("%.1f", m.CPU[kubemark.APIServer].Seconds()),
+		int(m.ResidentBytes[kubemark.APIServer]>>20), len(m.Upstream), weir, median, tail)
 	return line.String()
 }
 

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"weir.dev/tests/real/audit"
-	"weir.dev/tests/real/whole"
+	"weir.dev/tests/real/internal/audit"
+	"weir.dev/tests/real/internal/kubemark"
 )
 
 func TestAnUpdateReplacesOnlyItsOwnRows(t *testing.T) {
@@ -18,7 +18,7 @@ func TestAnUpdateReplacesOnlyItsOwnRows(t *testing.T) {
 		t.Fatal(err)
 	}
 	row := func(size int, side string, requests int, remarks ...string) clusterRow {
-		measured := &whole.Measurement{Upstream: make([]audit.Entry, requests)}
+		measured := &kubemark.Measurement{Upstream: make([]audit.Entry, requests)}
 		return clusterRow{size: size, phase: rolloutPhase, side: side, measured: measured, remarks: remarks}
 	}
 	run := func(keepsRows bool, rows ...clusterRow) string {

@@ -13,8 +13,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/events"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/fakeevents"
 )
 
 const (
@@ -56,8 +56,8 @@ func (r *eventsRun) write(ctx context.Context, w eventWrites, duration time.Dura
 		if w.namespace == "" {
 			_, err = annotate(ctx, r.admin, "/api/v1/namespaces/"+listedNamespace)
 		} else {
-			event := events.New(w.namespace, pastJob(n%scale(r.settings, watchedPods)), first+n)
-			_, err = post(ctx, r.admin, events.Path(w.namespace), event)
+			event := fakeevents.New(w.namespace, pastJob(n%scale(r.settings, watchedPods)), first+n)
+			_, err = post(ctx, r.admin, fakeevents.Path(w.namespace), event)
 		}
 		return err
 	})()
@@ -104,7 +104,7 @@ func (l podLists) warmUp(ctx context.Context, r *eventsRun, runner *client.Clien
 		return r.whileWriting(ctx, w, duration, func() error {
 			return sendOpenLoop(ctx, steadily(l.rate, duration).offsets(), func(n int, due time.Time) {
 				pod := pastJob(n % polledPods)
-				path := events.OfPod(listedNamespace, pod)
+				path := fakeevents.OfPod(listedNamespace, pod)
 				if last, isListed := revisions.Load(pod); isListed && l.isResumed {
 					path += notOlderThan(last.(string))
 				}
@@ -161,13 +161,13 @@ func (podWatches) warmUp(ctx context.Context, r *eventsRun, runner *client.Clien
 		})
 		return cmp.Or(append(errs, err)...)
 	}
-	_, err := get(ctx, runner, events.OfPod(watchedNamespace, pastJob(0))+"&resourceVersion=0", nil)
+	_, err := get(ctx, runner, fakeevents.OfPod(watchedNamespace, pastJob(0))+"&resourceVersion=0", nil)
 	return eventLoad{run, duration, 1}, err
 }
 
 // watchPod returns after count new Events, and leaves the watch open until ctx ends. It calls onFirst at the first of them.
 func watchPod(ctx context.Context, runner *client.Client, pod string, count int, onFirst func(http.Header)) error {
-	watch, err := openWatch(ctx, runner, events.OfPod(watchedNamespace, pod)+"&watch=1", nil, nil)
+	watch, err := openWatch(ctx, runner, fakeevents.OfPod(watchedNamespace, pod)+"&watch=1", nil, nil)
 	if err != nil {
 		return err
 	}

@@ -13,9 +13,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/events"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/fakeevents"
 )
 
 const (
@@ -62,7 +62,7 @@ type eventsCost struct {
 type eventsRun struct {
 	*testbed
 	admin *client.Client
-	store *events.Store
+	store *fakeevents.Store
 	// writingCores is what the control plane uses for each kind of writes, and for being idle.
 	writingCores map[eventWrites]float64
 	serial       int // of the last written Event
@@ -77,7 +77,7 @@ func (b *testbed) measureEvents(ctx context.Context) error {
 	var text strings.Builder
 	fmt.Fprintf(io.MultiWriter(b.out, &text), "`%s` on %s; %s Events in the namespace of the lists.\n",
 		eventsCommand, machine(), thousands(scale(b.settings, listedEvents)))
-	store, err := events.OpenStore(ctx, b.Cluster)
+	store, err := fakeevents.OpenStore(ctx, b.Cluster)
 	if err != nil {
 		return err
 	}
@@ -137,11 +137,11 @@ func runnerRole(runners ...rbacv1.Subject) (*rbacv1.Role, *rbacv1.RoleBinding) {
 func pastJob(number int) string { return fmt.Sprint("job-", number) }
 
 // storeEvents replaces the Events of a namespace with those of past jobs. No weir may be running.
-func storeEvents(ctx context.Context, store *events.Store, namespace string, count int) error {
+func storeEvents(ctx context.Context, store *fakeevents.Store, namespace string, count int) error {
 	if err := store.Clear(ctx, namespace); err != nil {
 		return err
 	}
-	return store.Fill(ctx, count, func(n int) *corev1.Event { return events.New(namespace, pastJob(n/eventsOfPod), n) })
+	return store.Fill(ctx, count, func(n int) *corev1.Event { return fakeevents.New(namespace, pastJob(n/eventsOfPod), n) })
 }
 
 // measure starts weir only after the other turns, so that its feed counts against it.

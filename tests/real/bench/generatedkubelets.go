@@ -8,8 +8,8 @@ import (
 	"fmt"
 	"net/http"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/wait"
 )
 
 func nodePodsPath(node, revision int) string {

@@ -8,13 +8,13 @@ import (
 	"errors"
 	"fmt"
 
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/generated"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/fakeupstream"
 )
 
 // generatedPods has pod n on node n mod nodes.
 type generatedPods struct {
-	*generated.Resource
+	*fakeupstream.Resource
 	nodes     int
 	workloads []generatedWorkload
 }
@@ -24,10 +24,10 @@ type generatedWorkload struct{ metadata, spec, status []byte }
 
 func newGeneratedPods(nodes, podsOfNode int) (*generatedPods, error) {
 	g := &generatedPods{nodes: nodes}
-	g.Resource = generated.NewResource("pods", "Pod", nodes*podsOfNode, g.appendFields)
+	g.Resource = fakeupstream.NewResource("pods", "Pod", nodes*podsOfNode, g.appendFields)
 	for n := range variedWorkloads {
 		pod := variedPod(n)
-		pod.Name, pod.Namespace, pod.Spec.NodeName = "", generated.Namespace, ""
+		pod.Name, pod.Namespace, pod.Spec.NodeName = "", fakeupstream.Namespace, ""
 		metadata, errMetadata := json.Marshal(pod.ObjectMeta)
 		spec, errSpec := json.Marshal(pod.Spec)
 		status, errStatus := json.Marshal(pod.Status)
@@ -44,10 +44,10 @@ func (g *generatedPods) nextWrite(node, after int) int {
 	return after + g.nodes - (after-1-node)%g.nodes
 }
 
-// appendFields is the generated.Encoder of pods.
+// appendFields is the fakeupstream.Encoder of pods.
 func (g *generatedPods) appendFields(text []byte, pod, revision int, isMetadataOnly bool) []byte {
 	workload := g.workloads[pod*len(g.workloads)/g.Count]
-	text = fmt.Appendf(text, `"metadata":{"name":"`+generated.NameFormat+`","uid":"%s","resourceVersion":"%d",%s`,
+	text = fmt.Appendf(text, `"metadata":{"name":"`+fakeupstream.NameFormat+`","uid":"%s","resourceVersion":"%d",%s`,
 		pod, newTexts(pod, 3).hex(36), revision, workload.metadata[1:])
 	if isMetadataOnly {
 		return text
@@ -67,5 +67,5 @@ func (g *generatedPods) meanBytes() int {
 // withGeneratedUpstream runs a benchmark on a new weir that mirrors the pods.
 func withGeneratedUpstream(ctx context.Context, pods *generatedPods, topology cluster.Topology, benchmark func(*cluster.Fleet) error) error {
 	topology.StartTimeout = largestTimeout
-	return generated.WithWeir(ctx, generated.Handler(pods.Resource), topology, []string{pods.Name}, benchmark)
+	return fakeupstream.WithWeir(ctx, fakeupstream.Handler(pods.Resource), topology, []string{pods.Name}, benchmark)
 }

@@ -13,9 +13,9 @@ import (
 	"sync"
 	"time"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/generator"
+	"weir.dev/tests/real/internal/benchrun"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 // invalidResults is the exit code of `weir bench` after a complete run with a void row or failed requests.
@@ -44,7 +44,7 @@ func (b *testbed) words(scenario string, arguments []any) ([]string, error) {
 }
 
 // startGenerator starts a `weir bench` whose measurements the caller meters.
-func (b *testbed) startGenerator(ctx context.Context, s *side, scenario string, arguments ...any) (*generator.Run, error) {
+func (b *testbed) startGenerator(ctx context.Context, s *side, scenario string, arguments ...any) (*benchrun.Run, error) {
 	target := server{name: "direct", endpoint: s.endpoint()}
 	if s.weir != nil {
 		target.name = "proxied"
@@ -53,11 +53,11 @@ func (b *testbed) startGenerator(ctx context.Context, s *side, scenario string, 
 	if err != nil {
 		return nil, err
 	}
-	return generator.Start(ctx, b.generator, b.Dir, args...)
+	return benchrun.Start(ctx, b.generator, b.Dir, args...)
 }
 
 // answersOf returns who answered the requests of a row. Failures count unless all were retried.
-func answersOf(row generator.Row) *samples {
+func answersOf(row benchrun.Row) *samples {
 	mirrored, listed := row.Figure("requests that a mirror answered"), row.Figure("of them after a direct list")
 	passed, unproven := row.Figure("requests that weir passed through"), row.Figure("of them for freshness")
 	answers := newSamples()
@@ -75,7 +75,7 @@ func answersOf(row generator.Row) *samples {
 }
 
 // noteGenerator reports the generator's own work for a row.
-func (r *offloadReport) noteGenerator(title string, direct, proxied generator.Row) {
+func (r *offloadReport) noteGenerator(title string, direct, proxied benchrun.Row) {
 	r.addNote(fmt.Sprintf("%s: the generator took %.2f s of CPU time and repeated %d requests direct, and %.2f s and %d through weir.",
 		title, direct.OwnCPU, direct.Figure("retries"), proxied.OwnCPU, proxied.Figure("retries")))
 }

@@ -16,9 +16,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/events"
-	"weir.dev/tests/real/whole"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/fakeevents"
+	"weir.dev/tests/real/internal/kubemark"
 )
 
 const (
@@ -34,11 +34,11 @@ const (
 	// startLimit ends the wait for a pod.
 	startLimit = 2 * time.Minute
 
-	jobPods = "/api/v1/namespaces/" + whole.JobsNamespace + "/pods"
+	jobPods = "/api/v1/namespaces/" + kubemark.JobsNamespace + "/pods"
 )
 
 type jobRunners struct {
-	cluster *whole.Cluster
+	cluster *kubemark.Cluster
 	tokens  map[string]string
 	gitLab  *client.Client
 	// running has the jobs that can end, the oldest first.
@@ -50,7 +50,7 @@ type jobRunners struct {
 }
 
 // startJobRunners begins a job in each jobInterval, and ends the oldest. The runners take turns.
-func startJobRunners(ctx context.Context, c *whole.Cluster, tokens map[string]string, running []string) *jobRunners {
+func startJobRunners(ctx context.Context, c *kubemark.Cluster, tokens map[string]string, running []string) *jobRunners {
 	r := &jobRunners{cluster: c, tokens: tokens, running: make(chan string, len(running))}
 	r.gitLab = client.New(c.Endpoint(), tokens[gitLabRunner], gitLabRunner).WithAccept(client.Protobuf)
 	r.lists.Store(newSamples())
@@ -99,7 +99,7 @@ func (r *jobRunners) replaceJob(ctx context.Context, number int) error {
 	case <-ctx.Done():
 		return fmt.Errorf("no job is running: %w", ctx.Err())
 	}
-	pod := whole.JobPod(name)
+	pod := kubemark.JobPod(name)
 	pod.Spec.SchedulingGates = []corev1.PodSchedulingGate{{Name: "weir.test/slow-start"}}
 	if _, err := post(ctx, runner, jobPods, pod); err != nil {
 		return err
@@ -119,7 +119,7 @@ func (r *jobRunners) openGate(ctx context.Context, pod string) error {
 		return err
 	}
 	patch := []byte(`{"spec":{"schedulingGates":null}}`)
-	_, err := r.cluster.Admin.CoreV1().Pods(whole.JobsNamespace).Patch(ctx, pod, types.MergePatchType, patch, metav1.PatchOptions{})
+	_, err := r.cluster.Admin.CoreV1().Pods(kubemark.JobsNamespace).Patch(ctx, pod, types.MergePatchType, patch, metav1.PatchOptions{})
 	return err
 }
 
@@ -162,7 +162,7 @@ func podPhase(ctx context.Context, runner *client.Client, name string) (corev1.P
 // listAsGitLab sends a consistent list of the pod's warnings.
 func (r *jobRunners) listAsGitLab(ctx context.Context, pod string) error {
 	sent := time.Now()
-	header, err := get(ctx, r.gitLab, events.OfPod(whole.JobsNamespace, pod)+",type%3DWarning", nil)
+	header, err := get(ctx, r.gitLab, fakeevents.OfPod(kubemark.JobsNamespace, pod)+",type%3DWarning", nil)
 	r.lists.Load().record(sent, header, err)
 	return err
 }
@@ -172,7 +172,7 @@ func (r *jobRunners) airflowLister(task *client.Client) eventsLister {
 	var options string
 	return func(ctx context.Context, pod string) error {
 		sent := time.Now()
-		header, list, err := listEvents(ctx, task, events.OfPod(whole.JobsNamespace, pod)+options)
+		header, list, err := listEvents(ctx, task, fakeevents.OfPod(kubemark.JobsNamespace, pod)+options)
 		r.lists.Load().record(sent, header, err)
 		options = notOlderThan(list.Metadata.ResourceVersion)
 		if err != nil || len(list.Items) == 0 {

@@ -20,7 +20,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/watch"
 
-	"weir.dev/tests/real/client"
+	"weir.dev/tests/real/internal/client"
 )
 
 const (

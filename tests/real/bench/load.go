@@ -14,7 +14,7 @@ import (
 	"sync"
 	"time"
 
-	"weir.dev/tests/real/client"
+	"weir.dev/tests/real/internal/client"
 )
 
 // requestTimeout limits a list, or the initial events of a WatchList.

@@ -14,7 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"weir.dev/tests/real/client"
+	"weir.dev/tests/real/internal/client"
 )
 
 // noiseCommand is the internal subcommand `noise URL CA TOKEN...`. The crowd is a separate process, so that it does not

@@ -15,8 +15,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/generator"
+	"weir.dev/tests/real/internal/benchrun"
+	"weir.dev/tests/real/internal/client"
 )
 
 const (
@@ -106,7 +106,7 @@ func (p polling) round(agents []agent) fields {
 }
 
 // startProfile runs all phases but the last, which is then ready to be measured.
-func (b *offloadTestbed) startProfile(ctx context.Context, s *side, agents []agent, phases ...fields) (*generator.Run, error) {
+func (b *offloadTestbed) startProfile(ctx context.Context, s *side, agents []agent, phases ...fields) (*benchrun.Run, error) {
 	var tokens []byte
 	for _, a := range agents {
 		tokens = fmt.Appendln(tokens, a.token)
@@ -127,10 +127,10 @@ func (b *offloadTestbed) startProfile(ctx context.Context, s *side, agents []age
 	return run, err
 }
 
-func lastRow(run *generator.Run) (generator.Row, error) {
+func lastRow(run *benchrun.Run) (benchrun.Row, error) {
 	report := run.Finish()
 	if err := report.Err(); err != nil {
-		return generator.Row{}, err
+		return benchrun.Row{}, err
 	}
 	return report.Rows[len(report.Rows)-1], nil
 }
@@ -168,7 +168,7 @@ func (p polling) measure(b *offloadTestbed, ctx context.Context, title string) e
 	window, interval := b.window(workloadWindow), p.period/time.Duration(len(agents))
 	measured := p.round(agents)
 	measured["rate"], measured["total"], measured["client"] = 1/interval.Seconds(), math.Ceil(window.Seconds()/interval.Seconds()), 4_096
-	var runs [2]*generator.Run
+	var runs [2]*benchrun.Run
 	load := func(sides []int) error {
 		var group errgroup.Group
 		group.Go(func() error { return sleep(ctx, window) })
@@ -210,7 +210,7 @@ func (p polling) measure(b *offloadTestbed, ctx context.Context, title string) e
 const maxProofWait = 3 * time.Second
 
 // judged completes a row with the generator's results.
-func (p polling) judged(row offloadRow, direct, proxied generator.Row, window time.Duration) offloadRow {
+func (p polling) judged(row offloadRow, direct, proxied benchrun.Row, window time.Duration) offloadRow {
 	row.void = errors.Join(checkSources(answersOf(direct), answersOf(proxied), p.passed), checkCounted(row.direct, direct.Count))
 	if p.small {
 		row.void = errors.Join(checkSmallReads(answersOf(direct), answersOf(proxied)), checkCounted(row.direct, direct.Count))

@@ -17,7 +17,7 @@ import (
 	"strings"
 	"time"
 
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 const profileEntries = 30

@@ -15,7 +15,7 @@ import (
 	"sync"
 	"time"
 
-	"weir.dev/tests/real/audit"
+	"weir.dev/tests/real/internal/audit"
 )
 
 const offloadCommand = "make bench-offload"

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 // rowWith returns a row in which each side has used the given time for one response.

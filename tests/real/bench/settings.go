@@ -12,7 +12,7 @@ import (
 	"strconv"
 	"time"
 
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 type settings struct {

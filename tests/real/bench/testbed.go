@@ -12,8 +12,8 @@ import (
 	"runtime"
 	"time"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 // testbed is a control plane without weir. Benchmarks create their objects before they start weir, so that

@@ -16,7 +16,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"weir.dev/tests/real/client"
+	"weir.dev/tests/real/internal/client"
 )
 
 const (

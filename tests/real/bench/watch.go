@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"weir.dev/tests/real/client"
+	"weir.dev/tests/real/internal/client"
 )
 
 // watchResponse is an open watch. The caller closes its body.

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 // weights are microseconds of CPU time. Their reader is cli/src/commands/advise/metrics/weights.rs, which explains each.

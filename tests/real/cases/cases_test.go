@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"weir.dev/tests/real/modes"
+	"weir.dev/tests/real/internal/modes"
 )
 
 const (

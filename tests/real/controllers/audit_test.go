@@ -9,7 +9,7 @@ import (
 	"sync"
 	"testing"
 
-	"weir.dev/tests/real/audit"
+	"weir.dev/tests/real/internal/audit"
 )
 
 // The user names of the garbage collector and of the shared informers.

@@ -14,9 +14,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/modes"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/modes"
+	"weir.dev/tests/real/internal/wait"
 )
 
 const (

@@ -11,10 +11,10 @@ import (
 	"os"
 	"testing"
 
-	"weir.dev/tests/real/audit"
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/modes"
+	"weir.dev/tests/real/internal/audit"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/modes"
 )
 
 // plane is the control plane of this run, with the controllers connected to weir. weir mirrors on demand

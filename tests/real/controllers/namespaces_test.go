@@ -13,7 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/wait"
 )
 
 const (

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"unicode/utf8"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/compare"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/compare"
 )
 
 // readPath matches an unambiguous resource path and captures the group, version, resource and name.

@@ -9,8 +9,8 @@ import (
 	"strconv"
 	"testing"
 
-	"weir.dev/tests/real/compare"
-	"weir.dev/tests/real/modes"
+	"weir.dev/tests/real/internal/compare"
+	"weir.dev/tests/real/internal/modes"
 )
 
 // TestCorpus replays the recorded requests. It runs first, because it needs the objects as prepare left them.

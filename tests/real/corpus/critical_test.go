@@ -9,7 +9,7 @@ import (
 	"slices"
 	"testing"
 
-	"weir.dev/tests/real/compare"
+	"weir.dev/tests/real/internal/compare"
 )
 
 // criticalResources lists cluster-critical resources and resources with their own field selectors, with expected counts.

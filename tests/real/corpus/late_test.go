@@ -10,9 +10,9 @@ import (
 	"net/http/httptest"
 	"testing"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/compare"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/compare"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // openFakeWatch opens a watch that sends what arrives on the channel, and ends when that is closed.

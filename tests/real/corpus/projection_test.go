@@ -9,9 +9,9 @@ import (
 	"slices"
 	"strings"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/compare"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/compare"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // projection is how much of each object a response contains. Each projection has mirrors of its own.

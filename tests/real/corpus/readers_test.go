@@ -11,9 +11,9 @@ import (
 	"strings"
 	"time"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/compare"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/compare"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // readerPair is the same request at upstream and at weir.

@@ -17,10 +17,10 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/modes"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/modes"
+	"weir.dev/tests/real/internal/wait"
 )
 
 //go:embed surface.tsv

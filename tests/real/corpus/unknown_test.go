@@ -7,7 +7,7 @@ import (
 	"regexp"
 	"strings"
 
-	"weir.dev/tests/real/compare"
+	"weir.dev/tests/real/internal/compare"
 )
 
 var (

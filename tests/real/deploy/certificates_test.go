@@ -20,8 +20,8 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/client-go/tools/clientcmd"
 
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/pods"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/pods"
 )
 
 // secrets returns the data of the chart's Secrets in the cluster, by name.

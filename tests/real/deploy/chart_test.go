@@ -13,7 +13,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
 
-	"weir.dev/tests/real/manual"
+	"weir.dev/tests/real/internal/manual"
 )
 
 // Arguments of helm.

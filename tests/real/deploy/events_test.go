@@ -10,7 +10,7 @@ import (
 
 	rbacv1 "k8s.io/api/rbac/v1"
 
-	"weir.dev/tests/real/roles"
+	"weir.dev/tests/real/internal/roles"
 )
 
 var allEventGrants = []string{"list /events", "list events.k8s.io/events", "watch /events", "watch events.k8s.io/events"}

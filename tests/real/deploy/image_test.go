@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"weir.dev/tests/real/manual"
+	"weir.dev/tests/real/internal/manual"
 )
 
 const dockerfile = "deploy/Dockerfile"

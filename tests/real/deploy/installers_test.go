@@ -13,8 +13,8 @@ import (
 	admissionv1 "k8s.io/api/admissionregistration/v1"
 	corev1 "k8s.io/api/core/v1"
 
-	"weir.dev/tests/real/manual"
-	"weir.dev/tests/real/pods"
+	"weir.dev/tests/real/internal/manual"
+	"weir.dev/tests/real/internal/pods"
 )
 
 // Argo CD prunes an object that the next render lacks, whatever its resource policy for Helm.

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/manual"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/manual"
 )
 
 // namespace is the namespace of the plain manifests. Tests install the chart into others.

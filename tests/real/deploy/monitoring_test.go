@@ -20,9 +20,9 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"sigs.k8s.io/yaml"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/pods"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/pods"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // ruleFile is a file of Prometheus rules, or the spec of a PrometheusRule.

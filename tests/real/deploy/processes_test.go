@@ -21,11 +21,11 @@ import (
 
 	"k8s.io/client-go/tools/clientcmd"
 
-	"weir.dev/tests/real/audit"
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/pods"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/audit"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/pods"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // TestPlainManifestsRun covers startup, serving and shutdown with one set of processes.

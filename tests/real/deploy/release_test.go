@@ -12,12 +12,12 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"weir.dev/tests/real/audit"
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/pods"
-	"weir.dev/tests/real/roles"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/audit"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/pods"
+	"weir.dev/tests/real/internal/roles"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // observed adds what some metrics need: a memory limit, which a pod has from its cgroup, and an audit log.

@@ -17,9 +17,9 @@ import (
 	authorizationv1 "k8s.io/api/authorization/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
 
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/roles"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/roles"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // weirRBAC returns what `weir rbac` prints without a cluster.

@@ -11,7 +11,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 // setPods replaces the release's pods by ready ones, written as serve-REPLICA, proxy-REPLICA/COUNT or shard-INDEX-REPLICA/COUNT.

@@ -13,9 +13,9 @@ import (
 	admissionv1 "k8s.io/api/admissionregistration/v1"
 	corev1 "k8s.io/api/core/v1"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/pods"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/pods"
 )
 
 const (

@@ -14,8 +14,9 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/fakeevents"
 )
 
 // chunkedWatch reads the chunks that net/http would join.
@@ -71,10 +72,10 @@ func TestEachChunkOfAJSONWatchIsOneEvent(t *testing.T) {
 	// Several small Events fit into a frame of HTTP/2 or a record of TLS, and a large one needs several.
 	writeEvents := func() (last uint64) {
 		for _, size := range []int{0, 0, 0, 5_000, 0, 100_000, 0, 0} {
-			event := New(namespace, "job", len(names))
+			event := fakeevents.New(namespace, "job", len(names))
 			event.Message += strings.Repeat("x", size)
 			names = append(names, event.Name)
-			last = write(t, direct, http.MethodPost, Path(namespace), event)
+			last = write(t, direct, http.MethodPost, fakeevents.Path(namespace), event)
 		}
 		return last
 	}
@@ -82,7 +83,7 @@ func TestEachChunkOfAJSONWatchIsOneEvent(t *testing.T) {
 	var watches []chunkedWatch
 	open := func(query, source string) {
 		for _, weir := range weirs {
-			watches = append(watches, openChunked(t, weir, Path(namespace)+"?watch=1"+query, source))
+			watches = append(watches, openChunked(t, weir, fakeevents.Path(namespace)+"?watch=1"+query, source))
 		}
 	}
 	expectAll := func() {

@@ -11,7 +11,8 @@ import (
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
 
-	"weir.dev/tests/real/client"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/fakeevents"
 )
 
 const (
@@ -25,7 +26,9 @@ const (
 var expiring = []string{"expiring", "expiring-too"}
 
 // expiringEvent gives the numbers another order than the keys have.
-func expiringEvent(n int) *corev1.Event { return New(expiring[n%2], fmt.Sprint("job-", n*7%100), n) }
+func expiringEvent(n int) *corev1.Event {
+	return fakeevents.New(expiring[n%2], fmt.Sprint("job-", n*7%100), n)
+}
 
 func TestEventsThatExpireTogetherAllArriveOnceAndInOrder(t *testing.T) {
 	direct := admin(t, shared.A.Direct())
@@ -49,7 +52,7 @@ func TestEventsThatExpireTogetherAllArriveOnceAndInOrder(t *testing.T) {
 					event := expiringEvent(n)
 					body, err := json.Marshal(event)
 					if err == nil {
-						_, err = writer.Write(t.Context(), http.MethodPost, Path(event.Namespace), body)
+						_, err = writer.Write(t.Context(), http.MethodPost, fakeevents.Path(event.Namespace), body)
 					}
 					return err
 				})
@@ -59,7 +62,7 @@ func TestEventsThatExpireTogetherAllArriveOnceAndInOrder(t *testing.T) {
 	})
 	// Within one second, the apiserver could not fill a lease.
 	t.Run("a full lease", func(t *testing.T) {
-		store, err := OpenStore(t.Context(), shared)
+		store, err := fakeevents.OpenStore(t.Context(), shared)
 		must(t, err)
 		defer store.Close()
 		e.check(t, fullLease, fullLease, func() {
@@ -78,7 +81,7 @@ type expiry struct {
 
 func (e *expiry) writeLasting(t *testing.T) uint64 {
 	e.lasting++
-	return write(t, e.direct, http.MethodPost, Path(expiring[0]), New(expiring[0], "lasting", e.lasting))
+	return write(t, e.direct, http.MethodPost, fakeevents.Path(expiring[0]), fakeevents.New(expiring[0], "lasting", e.lasting))
 }
 
 // check watches while count Events are written and expire, of which at least together share a revision.

@@ -11,9 +11,9 @@ import (
 	"strings"
 	"testing"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/compare"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/compare"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // expectSameList compares the bytes of a list from the apiserver and from each mirror, and returns the apiserver's. Only the

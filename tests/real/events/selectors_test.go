@@ -12,7 +12,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"weir.dev/tests/real/client"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/fakeevents"
 )
 
 const selected = "selected"
@@ -29,7 +30,7 @@ func selectorsOf(f form) (supported, refused []string) {
 		refused = []string{"message=x", "source.component=kubelet", "regarding.name=job-1", "reportingController=kubelet"}
 	}
 	for _, term := range []string{
-		"kind=Pod", "namespace=" + selected, "name=job-1", "name!=job-1", "uid=" + string(New(selected, "job-1", 0).InvolvedObject.UID),
+		"kind=Pod", "namespace=" + selected, "name=job-1", "name!=job-1", "uid=" + string(fakeevents.New(selected, "job-1", 0).InvolvedObject.UID),
 		"apiVersion=v1", "apiVersion=", "resourceVersion=7", "fieldPath=spec.containers{main}", "fieldPath=", "name=job-1,type=Warning",
 	} {
 		supported = append(supported, object+term)
@@ -50,24 +51,24 @@ func writeHistory(t *testing.T, direct *client.Client) uint64 {
 		func(e *corev1.Event) { e.InvolvedObject.Kind, e.Reason = "Job", "Completed" },
 		func(e *corev1.Event) { e.Message = "<b>\"caf\u00e9\"</b> \u2028 &" },
 	} {
-		event := New(selected, fmt.Sprint("job-", n%2), n)
+		event := fakeevents.New(selected, fmt.Sprint("job-", n%2), n)
 		vary(event)
 		names = append(names, event.Name)
-		write(t, direct, http.MethodPost, Path(selected), event)
+		write(t, direct, http.MethodPost, fakeevents.Path(selected), event)
 	}
-	write(t, direct, http.MethodPost, Path("default"), New("default", "job-1", 0))
+	write(t, direct, http.MethodPost, fakeevents.Path("default"), fakeevents.New("default", "job-1", 0))
 	write(t, direct, http.MethodPost, eventsProtobuf.path(selected), fields{
 		"metadata": fields{"name": "scheduled"}, "eventTime": "2027-01-04T10:00:00.000000Z", "reportingController": "scheduler",
 		"reportingInstance": "a", "action": "Binding", "reason": "Scheduled", "type": "Normal",
 		"regarding": fields{"kind": "Pod", "namespace": selected, "name": "job-1"},
 	})
 	patch := func(n int, changes fields) uint64 {
-		return write(t, direct, http.MethodPatch, Path(selected)+"/"+names[n], changes)
+		return write(t, direct, http.MethodPatch, fakeevents.Path(selected)+"/"+names[n], changes)
 	}
 	patch(0, fields{"count": 2})
 	patch(0, fields{"reason": "Swapped", "type": "Warning", "involvedObject": fields{"name": "job-1"}})
 	patch(5, fields{"source": nil, "reportingComponent": "scheduler"})
-	write(t, direct, http.MethodDelete, Path(selected)+"/"+names[4], nil)
+	write(t, direct, http.MethodDelete, fakeevents.Path(selected)+"/"+names[4], nil)
 	return patch(0, fields{"reason": "Pulled"})
 }
 
@@ -75,14 +76,14 @@ func TestListsAndWatchesEqualTheAPIServers(t *testing.T) {
 	direct := admin(t, shared.A.Direct())
 	createNamespace(t, direct, selected)
 	// The mirrors get this Event from their first list, and all others from their watch.
-	first := write(t, direct, http.MethodPost, Path(selected), New(selected, "listed", 0))
+	first := write(t, direct, http.MethodPost, fakeevents.Path(selected), fakeevents.New(selected, "listed", 0))
 	weirs := admins(t, startWeirs(t, allForms...))
 	for _, weir := range weirs {
 		for _, f := range allForms {
 			awaitMirror(t, weir, f, first)
 		}
 	}
-	from := write(t, direct, http.MethodPost, Path(selected), New(selected, "watched", 0))
+	from := write(t, direct, http.MethodPost, fakeevents.Path(selected), fakeevents.New(selected, "watched", 0))
 	last := writeHistory(t, direct)
 
 	// matches has the number of each selector's Events.
@@ -98,7 +99,7 @@ func TestListsAndWatchesEqualTheAPIServers(t *testing.T) {
 		})
 	}
 	// The deletions mark the end of each watch.
-	write(t, direct, http.MethodDelete, Path(selected), nil)
+	write(t, direct, http.MethodDelete, fakeevents.Path(selected), nil)
 	for _, f := range allForms {
 		t.Run("watches of "+f.preload, func(t *testing.T) {
 			// etcd replays only every 100 ms, but then for all open watches.

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // TestLoadAloneCausesNoFailOver saturates every core. A slow machine must not be mistaken for a hung replica.

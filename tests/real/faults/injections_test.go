@@ -9,8 +9,8 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // injection is one type of fault. inject applies it, waits for evidence of its effect, and reverts it. It

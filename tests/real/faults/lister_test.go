@@ -10,10 +10,10 @@ import (
 	"sync"
 	"time"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/record"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/record"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // lister repeatedly lists a collection: consistently, with resourceVersion=0, and in pages, sending each

@@ -10,10 +10,10 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/record"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/record"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // load is a workload: writers at upstream, watchers and listers at the proxies, and the recorded history.

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/modes"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/modes"
 )
 
 // The size of the fleet that all tests share.

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/modes"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/modes"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // schedule returns a sequence of n faults: every type once, and then types by weight. They run one at a time,

@@ -7,8 +7,8 @@ import (
 	"hash/fnv"
 	"net/url"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/record"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/record"
 )
 
 // watchSpec is a watcher's request and the matcher for its expected objects.

@@ -8,8 +8,8 @@ import (
 	"fmt"
 	"time"
 
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // feedConnections returns the number of connections from the fleet's nodes to an apiserver.

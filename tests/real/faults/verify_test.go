@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/record"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/record"
 )
 
 // maxViolations is the number of violations kept per watcher. The first ones are the most informative.

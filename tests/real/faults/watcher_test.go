@@ -10,10 +10,10 @@ import (
 	"sync"
 	"time"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/record"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/record"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // watcher is a client that keeps one watch open. When the stream breaks it resumes from the last revision

@@ -17,9 +17,9 @@ import (
 	"strings"
 	"testing"
 
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/manual"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/manual"
+	"weir.dev/tests/real/internal/wait"
 )
 
 type forwarder struct {

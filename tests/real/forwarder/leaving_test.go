@@ -13,7 +13,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // node is a forwarder with an open watch at weir.

@@ -14,7 +14,7 @@ import (
 	"sync"
 	"testing"
 
-	"weir.dev/tests/real/manual"
+	"weir.dev/tests/real/internal/manual"
 )
 
 // machine is a node whose kubelet is direct at first.

@@ -24,7 +24,7 @@ import (
 	"golang.org/x/sys/unix"
 	"k8s.io/client-go/util/cert"
 
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/wait"
 )
 
 const apiserverName = "kubernetes.default.svc"

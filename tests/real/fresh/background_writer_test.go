@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/client"
+	"weir.dev/tests/real/internal/client"
 )
 
 // backgroundWriter is a background writer that updates one resource at a steady rate in its own namespace.

@@ -15,8 +15,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // coldClient behaves like a reflector: it loads the state with a list or a streaming list, then watches, and

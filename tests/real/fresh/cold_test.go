@@ -13,11 +13,11 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/audit"
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/modes"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/audit"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/modes"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // Each proxy's limits on concurrent fallback lists and watches, and the first list of a resource, which is

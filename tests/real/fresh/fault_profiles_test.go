@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/modes"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/modes"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // faultProfile is a fault profile for the feeds' apiserver. It runs until ctx is done.

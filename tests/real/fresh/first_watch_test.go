@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/audit"
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/audit"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // ageCell matches the last cell of a Table's row, which follows the clock.

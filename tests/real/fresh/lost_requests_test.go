@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/modes"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/modes"
 )
 
 // TestDS04_FrozenNodesAreQueriedAgain freezes all shard nodes briefly during many consistent lists. The

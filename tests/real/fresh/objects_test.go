@@ -8,8 +8,8 @@ import (
 	"net/http"
 	"testing"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 // resource is a namespaced kind whose objects need nothing but a name.

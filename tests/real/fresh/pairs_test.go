@@ -11,10 +11,10 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/record"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/record"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // createDeleteTest is a namespace in which objects are created and deleted while weir's upstream watches are stalled.

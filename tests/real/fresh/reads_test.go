@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // readResult is the result of reading a writer's namespace.

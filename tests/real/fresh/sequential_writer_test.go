@@ -11,7 +11,7 @@ import (
 	"slices"
 	"testing"
 
-	"weir.dev/tests/real/client"
+	"weir.dev/tests/real/internal/client"
 )
 
 // sequentialWriter is a namespace with a single sequential writer, so its expected contents are always known.

@@ -10,8 +10,8 @@ import (
 	"sync"
 	"testing"
 
-	"weir.dev/tests/real/audit"
-	"weir.dev/tests/real/client"
+	"weir.dev/tests/real/internal/audit"
+	"weir.dev/tests/real/internal/client"
 )
 
 // hitRateCase is a type of request and the fraction of it that mirrors must serve.

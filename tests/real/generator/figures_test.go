@@ -12,11 +12,12 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/benchrun"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 // expectCounted allows for the few requests that the apiserver was about to count during a scrape.
-func expectCounted(t *testing.T, row Row, sent int) {
+func expectCounted(t *testing.T, row benchrun.Row, sent int) {
 	t.Helper()
 	if counted := row.Figure("apiserver requests"); counted < sent-5 || counted > sent+5 || row.Figure("apiserver RSS MB") == 0 {
 		t.Errorf("the apiserver counted %d of %d requests: %+v", counted, sent, row)
@@ -71,7 +72,7 @@ func TestRejectedWatchesAreThoseThatTheAPIServerCounts(t *testing.T) {
 		report := complete(t, start(t, admin, "controllers --kind=pods --controllers=4 --count=1 --tokens "+write(t, cluster.BobToken)))
 		sync := report.Rows[0]
 		rejected := sync.Figure("apiserver rejections")
-		hasVoidRow := slices.ContainsFunc(report.Rows, func(row Row) bool { return row.Void })
+		hasVoidRow := slices.ContainsFunc(report.Rows, func(row benchrun.Row) bool { return row.Void })
 		if sync.Failed() != rejected || (report.ExitCode == 3) != hasVoidRow {
 			t.Fatalf("exit code %d after %d rejections:\n%s", report.ExitCode, rejected, report.Output)
 		}
@@ -153,9 +154,9 @@ func TestAProfileOpensItsConnectionsConcurrently(t *testing.T) {
 }
 
 // duringLoad calls act when the run sends its tenth write.
-func duringLoad(t *testing.T, words string, act func(*Run)) Report {
+func duringLoad(t *testing.T, words string, act func(*benchrun.Run)) benchrun.Report {
 	var writes atomic.Int64
-	started := make(chan *Run, 1)
+	started := make(chan *benchrun.Run, 1)
 	run := start(t, intercepted(t, func(_ http.ResponseWriter, r *http.Request) bool {
 		if r.Method != http.MethodGet && writes.Add(1) == 10 {
 			act(<-started)
@@ -172,7 +173,7 @@ func TestAnInterruptedRunKeepsItsRow(t *testing.T) {
 		"watches --watchers=1 --rate=20 --duration=5m":                          1,
 		"fill --kind=leases --count=50000 --namespaces=1 --under-way=2 --http1": 0,
 	} {
-		report := duringLoad(t, words, func(run *Run) { _ = run.Signal(os.Interrupt) })
+		report := duringLoad(t, words, func(run *benchrun.Run) { _ = run.Signal(os.Interrupt) })
 		if report.ExitCode != 1 || report.Error != "the run was interrupted" || len(report.Rows) != rows {
 			t.Errorf("%s: %+v", words, report)
 		}
@@ -183,7 +184,7 @@ func TestAnInterruptedRunKeepsItsRow(t *testing.T) {
 }
 
 func TestAPausedGeneratorBlamesItself(t *testing.T) {
-	report := duringLoad(t, "watches --watchers=1 --rate=20 --count=12", func(run *Run) {
+	report := duringLoad(t, "watches --watchers=1 --rate=20 --count=12", func(run *benchrun.Run) {
 		_ = run.Signal(syscall.SIGSTOP)
 		time.Sleep(time.Second)
 		_ = run.Signal(syscall.SIGCONT)

@@ -19,9 +19,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
-	"weir.dev/tests/real/audit"
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/audit"
+	"weir.dev/tests/real/internal/benchrun"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/wait"
 )
 
 const smallFleet = "fleet --nodes=2 --pods-per-node=2 --duration=1s --write-rate=4 --pod-starts=5 --namespaces=2 --immutable=0"
@@ -30,7 +31,7 @@ func TestAFleetSendsWhatItReportsUnderItsOwnIdentities(t *testing.T) {
 	earlier, err := os.ReadFile(shared.A.Audit)
 	check(t, err)
 	run := start(t, admin, smallFleet+" --node-certificates")
-	check(t, WithSigner(t.Context(), shared, shared.A.Direct(), run.Prepare))
+	check(t, benchrun.WithSigner(t.Context(), shared, shared.A.Direct(), run.Prepare))
 	awaitNoOpenWatch(t)
 	report := complete(t, run)
 	// A node has 14 informers, and its two pods mount six objects. Two pods start, with four gets each.

@@ -10,7 +10,8 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/benchrun"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 // weirInFrontOf starts a weir with the kubeconfig upstream, and returns the kubeconfig for its clients.
@@ -26,7 +27,7 @@ func weirInFrontOf(t *testing.T, upstream string) string {
 	return written
 }
 
-func expectRefusal(t *testing.T, report Report, reason string) {
+func expectRefusal(t *testing.T, report benchrun.Report, reason string) {
 	t.Helper()
 	expectOutput(t, report, reason, "pass --i-own-this-cluster")
 	if report.ExitCode != 2 {

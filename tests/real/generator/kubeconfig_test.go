@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 const oneList = "lists --count=1 --no-metrics"

@@ -1,5 +1,5 @@
-// The cluster and the helpers of the tests. They run one at a time, because they read the counters of one apiserver.
-
+// Package generator compares the reports of `weir bench` with a real apiserver's own counts. The tests run one at a time, because
+// they read the counters of one apiserver.
 package generator
 
 import (
@@ -18,7 +18,8 @@ import (
 	"strings"
 	"testing"
 
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/benchrun"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 var (
@@ -50,30 +51,30 @@ func check(t *testing.T, err error) {
 	}
 }
 
-func start(t *testing.T, kubeconfig, words string) *Run {
+func start(t *testing.T, kubeconfig, words string) *benchrun.Run {
 	t.Helper()
-	run, err := Start(t.Context(), cluster.WeirBinary(), shared.Dir, append(strings.Fields(words), "--idle=0s", "--kubeconfig", kubeconfig)...)
+	run, err := benchrun.Start(t.Context(), cluster.WeirBinary(), shared.Dir, append(strings.Fields(words), "--idle=0s", "--kubeconfig", kubeconfig)...)
 	check(t, err)
 	t.Cleanup(run.Close)
 	return run
 }
 
 // compare runs one round at two endpoints.
-func compare(t *testing.T, a, b, words string) Report {
+func compare(t *testing.T, a, b, words string) benchrun.Report {
 	t.Helper()
-	run, err := Start(t.Context(), cluster.WeirBinary(), shared.Dir, append(strings.Fields(words), "--idle=0s", "--rounds=1", "--compare", a, b)...)
+	run, err := benchrun.Start(t.Context(), cluster.WeirBinary(), shared.Dir, append(strings.Fields(words), "--idle=0s", "--rounds=1", "--compare", a, b)...)
 	check(t, err)
 	return run.Finish()
 }
 
 // complete fails the test unless the run gets to its end.
-func complete(t *testing.T, run *Run) Report {
+func complete(t *testing.T, run *benchrun.Run) benchrun.Report {
 	t.Helper()
 	check(t, run.Finish().Err())
 	return run.Finish()
 }
 
-func expectOutput(t *testing.T, report Report, parts ...string) {
+func expectOutput(t *testing.T, report benchrun.Report, parts ...string) {
 	t.Helper()
 	for _, part := range parts {
 		if !strings.Contains(report.Output, part) {

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"weir.dev/tests/real/internal/benchrun"
 )
 
 // lackingAPod returns the kubeconfig of an endpoint whose lists, watches and gets never have the first pod of the fill.
@@ -50,7 +52,7 @@ func changingPods(t *testing.T, change func([]map[string]any) []map[string]any) 
 	})
 }
 
-func expectWrong(t *testing.T, report Report, side, fault string) {
+func expectWrong(t *testing.T, report benchrun.Report, side, fault string) {
 	t.Helper()
 	if report.ExitCode != 1 || !strings.HasPrefix(report.Error, "INCORRECT RESPONSE from "+side+" ") || !strings.Contains(report.Error, fault) {
 		t.Errorf("want %q from %s, got exit code %d:\n%s", fault, side, report.ExitCode, report.Output)

@@ -9,8 +9,8 @@ import (
 	"net/http"
 	"testing"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/compare"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/compare"
 )
 
 // TestResourceInSeparateEtcd alternates between ServiceAccounts and ConfigMaps, which have a separate etcd

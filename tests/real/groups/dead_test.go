@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // waitTimeout is the timeout for one request. An apiserver times out an unresponsive group after 5 s.

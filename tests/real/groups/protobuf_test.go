@@ -8,9 +8,9 @@ import (
 	"net/http"
 	"testing"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/compare"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/compare"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // TestNewBuiltInGroupIsMirroredInProtobuf lists a resource whose group name could also be that of a custom resource,

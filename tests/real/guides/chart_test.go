@@ -11,8 +11,8 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
-	"weir.dev/tests/real/audit"
-	"weir.dev/tests/real/pods"
+	"weir.dev/tests/real/internal/audit"
+	"weir.dev/tests/real/internal/pods"
 )
 
 func TestTheGuidesInTheCluster(t *testing.T) {

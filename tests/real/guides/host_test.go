@@ -14,10 +14,10 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"weir.dev/tests/real/audit"
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/pods"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/audit"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/pods"
+	"weir.dev/tests/real/internal/wait"
 )
 
 func TestTheGuidesOutsideTheCluster(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 	"os"
 	"testing"
 
-	"weir.dev/tests/real/audit"
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/audit"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 // The tests share one control plane. They run in turn and remove what they installed, because the guides use fixed names.

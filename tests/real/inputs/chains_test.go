@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/modes"
+	"weir.dev/tests/real/internal/modes"
 )
 
 func encode(certificates [][]byte) string {

@@ -15,7 +15,7 @@ import (
 	"net/url"
 	"testing"
 
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 // proxyLogin is the user and password of every proxy, as they are written in a URL.

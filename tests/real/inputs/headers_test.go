@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 var headerFlags = []string{`--cors-allowed-origins=//dash\.test$`, "--strict-transport-security-directives=max-age=600,includeSubDomains"}

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 const (

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 func TestRejectedURLsNameTheRemedy(t *testing.T) {

@@ -1,5 +1,4 @@
-// Test setup and kubectl helpers.
-
+// Package kubelet streams exec, attach, port-forward and logs from a fake kubelet through weir, with the real kubectl.
 package kubelet
 
 import (
@@ -18,16 +17,17 @@ import (
 
 	"k8s.io/klog/v2"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/modes"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/fakekubelet"
+	"weir.dev/tests/real/internal/modes"
 )
 
 var (
 	// plane is the control plane of this run, with weir in front.
 	plane *cluster.Cluster
 	// backend is the kubelet of its one node.
-	backend *Kubelet
+	backend *fakekubelet.Kubelet
 
 	nextID atomic.Int64
 )
@@ -54,7 +54,7 @@ func run(m *testing.M) int {
 		return 1
 	}
 	defer plane.Close()
-	backend = New(plane.Dir)
+	backend = fakekubelet.New(plane.Dir)
 	defer backend.Close()
 	admin := plane.Upstream(cluster.AdminToken, "kubelet-suite")
 	defer admin.Close()

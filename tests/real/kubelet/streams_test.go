@@ -19,10 +19,10 @@ import (
 	"strings"
 	"testing"
 
-	"weir.dev/tests/real/audit"
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/modes"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/audit"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/modes"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // assertAudited asserts that an apiserver logged the admin's request for a pod subresource with this verb,

@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 	"testing"
 
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/modes"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/modes"
 )
 
 // TestStreamsWithTheWrittenToken runs exec, port-forward and logs. Upstream's audit log must name weir's own user.

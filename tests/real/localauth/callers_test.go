@@ -14,8 +14,8 @@ import (
 
 	authenticationv1 "k8s.io/api/authentication/v1"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 const (

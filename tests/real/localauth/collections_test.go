@@ -7,8 +7,8 @@ import (
 	"net/http"
 	"strings"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // lookalikeGroup has custom resources with the names of built-in ones.

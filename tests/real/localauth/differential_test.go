@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	rbacv1 "k8s.io/api/rbac/v1"
 
-	"weir.dev/tests/real/modes"
+	"weir.dev/tests/real/internal/modes"
 )
 
 const (

@@ -15,9 +15,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/modes"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/modes"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // getLoad is a kubelet that gets its pods again and again, while each of them is written.

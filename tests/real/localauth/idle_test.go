@@ -11,10 +11,10 @@ import (
 
 	rbacv1 "k8s.io/api/rbac/v1"
 
-	"weir.dev/tests/real/audit"
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/roles"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/audit"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/roles"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // round is the interval at which weir reauthorizes an open watch with the flags shortInterval.

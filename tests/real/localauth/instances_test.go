@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // TestLocalAuthorizationOutlastsALostAPIServer gives the apiserver two further addresses, which stand for instances.

@@ -13,8 +13,8 @@ import (
 	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 const rbacRoot = "/apis/rbac.authorization.k8s.io/v1"

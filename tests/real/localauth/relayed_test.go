@@ -9,9 +9,9 @@ import (
 	"strings"
 	"testing"
 
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/modes"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/modes"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // startRelayed starts a weir that reads through the apiserver's relay and has no audit sink.

@@ -12,7 +12,7 @@ import (
 	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // decision is the expected way in which a request is decided.

@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 // cgroup is the directory that one process sees as /sys/fs/cgroup.

@@ -17,10 +17,10 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/generated"
-	"weir.dev/tests/real/hosts"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/fakeupstream"
+	"weir.dev/tests/real/internal/hosts"
+	"weir.dev/tests/real/internal/wait"
 )
 
 type protocol string
@@ -39,7 +39,7 @@ const (
 
 // watcher describes a client.
 type watcher struct {
-	resource *generated.Resource
+	resource *fakeupstream.Resource
 	token    string
 	// source is the start of the expected Weir-Answered-By.
 	source string

@@ -15,9 +15,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/generated"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/fakeupstream"
+	"weir.dev/tests/real/internal/wait"
 )
 
 const (
@@ -41,8 +41,8 @@ func TestGuardsHarmNoHealthyClient(t *testing.T) {
 			defer cancel()
 			topology.ProxyArguments = []string{cluster.AccessLogFlag}
 			cgroups := inContainers(t, &topology, smallContainerBytes)
-			large := generated.NewResource("larges", "Large", largeObjects, encoder(strings.Repeat("x", largeObjectBytes)))
-			must(t, generated.WithWeir(ctx, generated.Handler(large), topology, []string{large.Name}, func(fleet *cluster.Fleet) error {
+			large := fakeupstream.NewResource("larges", "Large", largeObjects, encoder(strings.Repeat("x", largeObjectBytes)))
+			must(t, fakeupstream.WithWeir(ctx, fakeupstream.Handler(large), topology, []string{large.Name}, func(fleet *cluster.Fleet) error {
 				s := &smallContainers{ctx, t, fleet, cgroups, large}
 				s.measure("a long list above the ceiling", s.listAboveTheCeiling)
 				s.measure("watches that resume together", s.resumeTogether)
@@ -59,7 +59,7 @@ type smallContainers struct {
 	t       *testing.T
 	fleet   *cluster.Fleet
 	cgroups map[string]*cgroup
-	large   *generated.Resource
+	large   *fakeupstream.Resource
 }
 
 // measure runs a phase, and compares each process's peak in that time with the container.

@@ -6,8 +6,8 @@ import (
 	"os"
 	"testing"
 
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/hosts"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/hosts"
 )
 
 func TestMain(m *testing.M) {

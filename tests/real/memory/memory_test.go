@@ -12,9 +12,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/generated"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/fakeupstream"
+	"weir.dev/tests/real/internal/wait"
 )
 
 const (
@@ -46,7 +46,7 @@ func testTopology(t *testing.T, topology cluster.Topology) {
 	topology.ProxyArguments = []string{cluster.AccessLogFlag}
 	cgroups := inContainers(t, &topology, containerBytes)
 	u := newUpstream()
-	must(t, generated.WithWeir(ctx, u.handler(), topology, u.mirrors(), func(fleet *cluster.Fleet) error {
+	must(t, fakeupstream.WithWeir(ctx, u.handler(), topology, u.mirrors(), func(fleet *cluster.Fleet) error {
 		(&scenario{upstream: u, t: t, fleet: fleet, cgroups: cgroups}).run(ctx)
 		return nil
 	}))
@@ -60,9 +60,11 @@ type scenario struct {
 	prompt  []*promptReader
 }
 
-func mirrored(r *generated.Resource) watcher { return watcher{r, cluster.AdminToken, "mirror"} }
-func passed(r *generated.Resource) watcher   { return watcher{r, cluster.AdminToken, "passed"} }
-func fallback(r *generated.Resource) watcher { return watcher{r, unreviewedToken, "passed; no permit"} }
+func mirrored(r *fakeupstream.Resource) watcher { return watcher{r, cluster.AdminToken, "mirror"} }
+func passed(r *fakeupstream.Resource) watcher   { return watcher{r, cluster.AdminToken, "passed"} }
+func fallback(r *fakeupstream.Resource) watcher {
+	return watcher{r, unreviewedToken, "passed; no permit"}
+}
 
 // run adds clients in each phase, and keeps the earlier ones. The first phase that fails thus names a cause.
 func (s *scenario) run(ctx context.Context) {

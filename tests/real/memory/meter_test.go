@@ -13,9 +13,9 @@ import (
 	"strings"
 	"time"
 
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/hosts"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/hosts"
+	"weir.dev/tests/real/internal/wait"
 )
 
 const sampleInterval = 250 * time.Millisecond

@@ -16,11 +16,11 @@ import (
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/events"
-	"weir.dev/tests/real/modes"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/fakeevents"
+	"weir.dev/tests/real/internal/modes"
+	"weir.dev/tests/real/internal/wait"
 )
 
 const (
@@ -46,7 +46,7 @@ const (
 )
 
 func stormEvent(n int) *corev1.Event {
-	return events.New(fmt.Sprint("storm-", n%stormNamespaces), fmt.Sprint("job-", n/(5*stormNamespaces)), n)
+	return fakeevents.New(fmt.Sprint("storm-", n%stormNamespaces), fmt.Sprint("job-", n/(5*stormNamespaces)), n)
 }
 
 func TestAStormOfEventsHarmsNoOtherMirror(t *testing.T) {
@@ -60,7 +60,7 @@ func TestAStormOfEventsHarmsNoOtherMirror(t *testing.T) {
 	})
 	must(t, err)
 	defer c.Close()
-	store, err := events.OpenStore(t.Context(), c)
+	store, err := fakeevents.OpenStore(t.Context(), c)
 	must(t, err)
 	defer store.Close()
 	s := &storm{cluster: c, store: store, admin: c.Upstream(cluster.AdminToken, "storm"), rate: max(1, count/eventsPerRate)}
@@ -80,7 +80,7 @@ func TestAStormOfEventsHarmsNoOtherMirror(t *testing.T) {
 
 type storm struct {
 	cluster *cluster.Cluster
-	store   *events.Store
+	store   *fakeevents.Store
 	admin   *client.Client
 	rate    int
 	serial  atomic.Int64 // of the last Event or change
@@ -114,14 +114,14 @@ func (s *storm) run(t *testing.T, topology cluster.Topology) {
 	}
 	phase("the Events load", func() {
 		for n := range eventWatchers {
-			s.watchMirror(t, events.OfPod(fmt.Sprint("storm-", n), "job-0"))
+			s.watchMirror(t, fakeevents.OfPod(fmt.Sprint("storm-", n), "job-0"))
 		}
 	})
 	phase("the Events are mirrored", func() {
 		wait.Sleep(t.Context(), stormTime)
 		// A new Event reaches its watcher, so the mirror keeps up.
-		last := s.watchMirror(t, events.OfPod("storm-0", fmt.Sprint("last-", topology.Shards)))
-		must(t, s.store.Put(t.Context(), events.New("storm-0", fmt.Sprint("last-", topology.Shards), 0)))
+		last := s.watchMirror(t, fakeevents.OfPod("storm-0", fmt.Sprint("last-", topology.Shards)))
+		must(t, s.store.Put(t.Context(), fakeevents.New("storm-0", fmt.Sprint("last-", topology.Shards), 0)))
 		last.Must(t, wait.Timeout)
 	})
 	phase("memory runs out", func() { s.runOutOfMemory(t) })
@@ -211,14 +211,14 @@ func (s *storm) runOutOfMemory(t *testing.T) {
 		must(t, s.cgroups[member.Name].setLimit(int64(limit*stormContainerBytes/metrics.Sum("weir_memory_limit_bytes"))))
 	}
 	wait.Eventually(t, "the mirror of Events is given up", wait.Timeout, func() error {
-		if client.FromMirror(s.weir.Get(t, events.OfPod("storm-0", "job-0")+"&resourceVersion=0").Header) {
+		if client.FromMirror(s.weir.Get(t, fakeevents.OfPod("storm-0", "job-0")+"&resourceVersion=0").Header) {
 			return errors.New("it still serves")
 		}
 		return nil
 	})
 	var reads errgroup.Group
 	for n := range passedReads {
-		path := events.OfPod(fmt.Sprint("storm-", n), "job-0")
+		path := fakeevents.OfPod(fmt.Sprint("storm-", n), "job-0")
 		reads.Go(func() error {
 			_, err := s.weir.Write(t.Context(), http.MethodGet, path, nil)
 			return err

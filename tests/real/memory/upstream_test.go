@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"weir.dev/tests/real/generated"
+	"weir.dev/tests/real/internal/fakeupstream"
 )
 
 const (
@@ -22,10 +22,10 @@ const (
 )
 
 // encoder makes objects with this payload.
-func encoder(payload string) generated.Encoder {
+func encoder(payload string) fakeupstream.Encoder {
 	return func(text []byte, object, revision int, isMetadataOnly bool) []byte {
-		const metadata = `"metadata":{"name":"` + generated.NameFormat + `","uid":"uid-%[1]d","namespace":%q,"resourceVersion":"%d"}`
-		text = fmt.Appendf(text, metadata, object, generated.Namespace, revision)
+		const metadata = `"metadata":{"name":"` + fakeupstream.NameFormat + `","uid":"uid-%[1]d","namespace":%q,"resourceVersion":"%d"}`
+		text = fmt.Appendf(text, metadata, object, fakeupstream.Namespace, revision)
 		if isMetadataOnly {
 			return text
 		}
@@ -35,16 +35,16 @@ func encoder(payload string) generated.Encoder {
 
 var encode = encoder(strings.Repeat("x", payloadBytes))
 
-func newResource(kind string) *generated.Resource {
-	return generated.NewResource(strings.ToLower(kind)+"s", kind, objectsOfEach, encode)
+func newResource(kind string) *fakeupstream.Resource {
+	return fakeupstream.NewResource(strings.ToLower(kind)+"s", kind, objectsOfEach, encode)
 }
 
 type upstream struct {
-	busy []*generated.Resource
+	busy []*fakeupstream.Resource
 	// popular changes rarely and has many watchers, like a config map that all nodes mount.
-	popular *generated.Resource
+	popular *fakeupstream.Resource
 	// unmirrored changes as often as a busy resource.
-	unmirrored *generated.Resource
+	unmirrored *fakeupstream.Resource
 }
 
 func newUpstream() *upstream {
@@ -64,7 +64,7 @@ func (u *upstream) mirrors() []string {
 }
 
 func (u *upstream) handler() http.Handler {
-	resources := generated.Handler(append(slices.Clone(u.busy), u.popular, u.unmirrored)...)
+	resources := fakeupstream.Handler(append(slices.Clone(u.busy), u.popular, u.unmirrored)...)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodPost && r.Header.Get("Authorization") == "Bearer "+unreviewedToken {
 			_, _ = io.Copy(io.Discard, r.Body) // an unread body would reset the stream

@@ -12,8 +12,8 @@ import (
 
 	rbacv1 "k8s.io/api/rbac/v1"
 
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/roles"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/roles"
 )
 
 type check struct {

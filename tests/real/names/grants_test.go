@@ -13,8 +13,8 @@ import (
 	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"weir.dev/tests/real/roles"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/roles"
+	"weir.dev/tests/real/internal/wait"
 )
 
 func readRule(apiGroup, resource string) rbacv1.PolicyRule {

@@ -9,8 +9,8 @@ import (
 	"net/http"
 	"testing"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 func TestDoctorNamesNodesThatDoNotReadFromWeir(t *testing.T) {

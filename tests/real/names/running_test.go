@@ -13,8 +13,8 @@ import (
 	"strings"
 	"testing"
 
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/wait"
 )
 
 func TestDoctorWarnsBeforeTheMemoryLimit(t *testing.T) {

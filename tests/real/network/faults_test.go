@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 // fault damages the network around a node. Its repair fails the test if no packet was affected.

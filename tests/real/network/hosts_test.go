@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"weir.dev/tests/real/hosts"
+	"weir.dev/tests/real/internal/hosts"
 )
 
 // hostNames are the names of the fleet's members.

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/wait"
 )
 
 const (

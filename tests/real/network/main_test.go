@@ -8,9 +8,9 @@ import (
 	"os"
 	"testing"
 
-	"weir.dev/tests/real/audit"
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/hosts"
+	"weir.dev/tests/real/internal/audit"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/hosts"
 )
 
 var (

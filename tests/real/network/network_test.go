@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // faultDuration exceeds the 15 s within which a stale mirror ends its watches.

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/client"
+	"weir.dev/tests/real/internal/client"
 )
 
 const reportHeader = `The longest stalls at either proxy, in seconds, and the cost upstream. Each cell is busy / quiet.

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/audit"
+	"weir.dev/tests/real/internal/audit"
 )
 
 // upstreamCost counts the work of one mirror's feeds.

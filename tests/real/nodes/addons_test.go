@@ -12,7 +12,7 @@ import (
 
 	"sigs.k8s.io/yaml"
 
-	"weir.dev/tests/real/manual"
+	"weir.dev/tests/real/internal/manual"
 )
 
 // loadHAProxy gives Debian's HAProxy the name of the chart's default image, and that of the guide's copy, which it returns.

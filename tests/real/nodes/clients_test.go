@@ -10,7 +10,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 // language is a client with its in-cluster defaults, and what it is known to do.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"weir.dev/tests/real/manual"
+	"weir.dev/tests/real/internal/manual"
 )
 
 const (

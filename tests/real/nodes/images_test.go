@@ -17,7 +17,7 @@ import (
 	"regexp"
 	"runtime"
 
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 const (

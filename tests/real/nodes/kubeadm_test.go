@@ -12,7 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"weir.dev/tests/real/manual"
+	"weir.dev/tests/real/internal/manual"
 )
 
 const kubeadmGuide = "docs/guides/kubeadm.md"

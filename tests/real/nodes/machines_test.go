@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"time"
 
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/wait"
 )
 
 const (

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 // loopbackRegistry has a fixed port, which is free because the cluster's networks are the test's own.

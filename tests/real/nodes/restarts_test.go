@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // shortWatch has passed before a watch is ended on purpose: client-go lists again after an empty watch of under a second.

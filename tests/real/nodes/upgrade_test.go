@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 	"testing"
 
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/wait"
 )
 
 func TestUpgradesKeepRoutedPodsOnWeir(t *testing.T) {

@@ -11,8 +11,8 @@ import (
 	corev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/rest"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 // TestOnlyGoClientsGetGoaway: some other libraries lose a request to a GOAWAY. The chance is 1 in 1,000, so 20,000 requests get

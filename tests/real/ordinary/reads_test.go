@@ -10,8 +10,8 @@ import (
 	"slices"
 	"testing"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 var isProved = regexp.MustCompile(`^mirror; (revision|comparison|catch-up)$`).MatchString

@@ -8,9 +8,9 @@ import (
 	"net/http"
 	"testing"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/wait"
 )
 
 const definitions = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"

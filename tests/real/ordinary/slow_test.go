@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 // TestTheAccessLogNamesASlowReview reads the log as a client does before it repeats a read.

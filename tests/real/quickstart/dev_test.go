@@ -11,8 +11,8 @@ import (
 	"strings"
 	"testing"
 
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // complaint matches a log line that a healthy weir in one process must not have.

@@ -13,8 +13,8 @@ import (
 	"strings"
 	"testing"
 
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/manual"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/manual"
 )
 
 const labelPrefix = "org.opencontainers.image."

@@ -7,8 +7,8 @@ import (
 	"net/http"
 	"testing"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // A proxy that cannot read a node's reason ends its watches with a 410 event, and passes the resumed watches through.

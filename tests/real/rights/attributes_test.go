@@ -11,7 +11,7 @@ import (
 
 	rbacv1 "k8s.io/api/rbac/v1"
 
-	"weir.dev/tests/real/client"
+	"weir.dev/tests/real/internal/client"
 )
 
 // TestAU05_AccessReviewsCarryAllAttributes checks that weir's access reviews give the authorizer the same

@@ -5,8 +5,8 @@ package rights
 import (
 	"testing"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 // certificateCallers returns callers with client certificates for users that other callers' grants cover: alone, with

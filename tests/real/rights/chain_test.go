@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // TestAuthorizationConfigTurnsTheLocalAuthorizerOff shows that the other tests of this package check access reviews.

@@ -9,8 +9,8 @@ import (
 	"regexp"
 	"strings"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/compare"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/compare"
 )
 
 // comparedHeaders are the response headers that can affect a client.

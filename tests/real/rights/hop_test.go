@@ -11,8 +11,8 @@ import (
 	"strings"
 	"testing"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 // TestAU02_ConnectionHeaderCannotStripIdentity lists identity headers in Connection. They must not be stripped

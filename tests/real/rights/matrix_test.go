@@ -18,8 +18,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/modes"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/modes"
 )
 
 // TestAU12_ResponsesMatchUpstreamForEveryCaller sends every request as every caller to weir and upstream. The

@@ -11,8 +11,8 @@ import (
 
 	rbacv1 "k8s.io/api/rbac/v1"
 
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/modes"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/modes"
 )
 
 // perCaller is the number of requests per random caller. Its permissions are created once, beforehand.

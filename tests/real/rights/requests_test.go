@@ -6,7 +6,7 @@ import (
 	"net/http"
 	"net/url"
 
-	"weir.dev/tests/real/client"
+	"weir.dev/tests/real/internal/client"
 )
 
 // responseSource is the expected response source for an authorized request.

@@ -7,8 +7,8 @@ import (
 	"net/http"
 	"testing"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 const spelledList = "/api/v1/namespaces/lock/configmaps?resourceVersion=0"

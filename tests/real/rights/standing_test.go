@@ -10,8 +10,8 @@ import (
 
 	rbacv1 "k8s.io/api/rbac/v1"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 // TestAU07_WatchesEndWhenAccessIsRevoked revokes a watcher's permission or token. Its watch must end

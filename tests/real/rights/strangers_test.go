@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 // TestPF01_InvalidTokensDoNotAffectOthers sends a new invalid token with each request, so weir

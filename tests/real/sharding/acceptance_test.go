@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/modes"
+	"weir.dev/tests/real/internal/modes"
 )
 
 type scenario struct {

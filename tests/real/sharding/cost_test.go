@@ -17,7 +17,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"weir.dev/tests/real/sharding/history"
+	"weir.dev/tests/real/sharding/internal/history"
 )
 
 const (

@@ -19,9 +19,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/yaml"
 
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/manual"
-	"weir.dev/tests/real/modes"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/manual"
+	"weir.dev/tests/real/internal/modes"
 )
 
 // exampleSources are the files of the examples that sharding changes, by the language of the guide's code blocks.

@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/modes"
-	"weir.dev/tests/real/sharding/history"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/modes"
+	"weir.dev/tests/real/internal/wait"
+	"weir.dev/tests/real/sharding/internal/history"
 )
 
 // quickScale shortens the protocol's times. A member gives up its slots if a renewal is 7 s late. At

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
-	"weir.dev/tests/real/manual"
-	"weir.dev/tests/real/modes"
+	"weir.dev/tests/real/internal/manual"
+	"weir.dev/tests/real/internal/modes"
 )
 
 func TestModulePassesWithItsOldestAndNewestDependencies(t *testing.T) {

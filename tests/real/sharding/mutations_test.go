@@ -12,7 +12,7 @@ import (
 	"sync"
 	"testing"
 
-	"weir.dev/tests/real/sharding/history"
+	"weir.dev/tests/real/sharding/internal/history"
 )
 
 // mutations replace one expression each in a copy of a file of controllers/go/sharding.

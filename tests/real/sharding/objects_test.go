@@ -18,8 +18,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"weir.dev/tests/real/modes"
-	"weir.dev/tests/real/sharding/history"
+	"weir.dev/tests/real/internal/modes"
+	"weir.dev/tests/real/sharding/internal/history"
 )
 
 // objects are the ConfigMaps of a namespace, and their Secrets.

@@ -13,8 +13,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"weir.dev/tests/real/manual"
-	"weir.dev/tests/real/sharding/history"
+	"weir.dev/tests/real/internal/manual"
+	"weir.dev/tests/real/sharding/internal/history"
 )
 
 // perRole is the number of ConfigMaps for each controller of controllers/go/internal/operator, and for none.

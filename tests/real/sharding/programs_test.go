@@ -12,7 +12,7 @@ import (
 	"sync"
 	"testing"
 
-	"weir.dev/tests/real/manual"
+	"weir.dev/tests/real/internal/manual"
 )
 
 // target is cargo's target directory. The Go programs are kept there too, which saves linking them again.

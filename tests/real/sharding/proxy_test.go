@@ -19,9 +19,9 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/modes"
-	"weir.dev/tests/real/sharding/history"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/modes"
+	"weir.dev/tests/real/sharding/internal/history"
 )
 
 // The sharded resources of the recording members.

@@ -12,9 +12,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/uuid"
 
-	"weir.dev/tests/real/modes"
-	"weir.dev/tests/real/sharding/history"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/modes"
+	"weir.dev/tests/real/internal/wait"
+	"weir.dev/tests/real/sharding/internal/history"
 )
 
 // firstStart starts the first member. Its children arrive late, so the events of its objects come while their slots are

@@ -19,8 +19,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"weir.dev/tests/real/sharding/history"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/wait"
+	"weir.dev/tests/real/sharding/internal/history"
 )
 
 // observed is the time for each delay. It is three times the 12 s after which a member closes its slots.

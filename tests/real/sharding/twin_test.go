@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/modes"
-	"weir.dev/tests/real/sharding/history"
+	"weir.dev/tests/real/internal/modes"
+	"weir.dev/tests/real/sharding/internal/history"
 )
 
 // round changes every object once, while something may happen to the replicas. It ends when both twins have converged, so that no

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 // TestPG06_PaginationSurvivesProxyRestarts paginates during writes as if through a load balancer: one page from

@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"weir.dev/tests/real/audit"
-	"weir.dev/tests/real/client"
+	"weir.dev/tests/real/internal/audit"
+	"weir.dev/tests/real/internal/client"
 )
 
 var nextID atomic.Int64

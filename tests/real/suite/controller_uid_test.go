@@ -9,8 +9,8 @@ import (
 	"slices"
 	"testing"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 var tableEncoding = encoding{name: "Table", list: tableAccept, watch: tableAccept}

@@ -9,9 +9,9 @@ import (
 	"sync"
 	"testing"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/record"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/record"
 )
 
 // collections are the paths and selectors whose lists are compared.

@@ -13,8 +13,8 @@ import (
 
 	"k8s.io/klog/v2"
 
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/modes"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/modes"
 )
 
 // plane is the control plane of this run.

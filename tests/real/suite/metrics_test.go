@@ -10,10 +10,10 @@ import (
 	"strings"
 	"testing"
 
-	"weir.dev/tests/real/audit"
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/audit"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // metricsSince compares the first proxy's metrics with an earlier scrape.

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // upstreamFaults records whether the shared weir may still be affected by a test's faults.

@@ -6,8 +6,8 @@ import (
 	"net/http"
 	"testing"
 
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // TestProxiesReadFromReplicasOrNodesAsConfigured is serial, so the parallel tests find the replicas in place.

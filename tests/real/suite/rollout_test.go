@@ -8,8 +8,8 @@ import (
 	"syscall"
 	"testing"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 // TestWatchResumesFromBelowTheFirstListOfASibling replaces a process as a Deployment does. The watched resource is

@@ -12,9 +12,9 @@ import (
 	"slices"
 	"testing"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/modes"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/modes"
 )
 
 // shardCounts are the partition sizes under test.

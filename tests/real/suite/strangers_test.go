@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 // TestPF01_UnauthenticatedClientsDoNotAffectOthers sends unauthenticated requests while other clients read and write.

@@ -16,8 +16,8 @@ import (
 
 	"github.com/gorilla/websocket"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 // webSocket opens a WebSocket. If the status is not 101, it returns the response along with the error.

@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 // An instance is down after this many failed checks in a row, as with HAProxy's defaults.

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/manual"
+	"weir.dev/tests/real/internal/manual"
 )
 
 // difference excuses some symptoms of some clients. Timing may hide them, so it does not demand them.

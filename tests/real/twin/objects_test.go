@@ -12,8 +12,8 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/wait"
 )
 
 const (

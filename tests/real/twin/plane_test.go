@@ -13,10 +13,10 @@ import (
 
 	authenticationv1 "k8s.io/api/authentication/v1"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/kubelet"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/fakekubelet"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // user is the identity of a trial's clients.
@@ -43,7 +43,7 @@ type plane struct {
 	admin    *client.Client // of instance B
 	balancer *balancer
 	webhooks *webhooks
-	kubelet  *kubelet.Kubelet
+	kubelet  *fakekubelet.Kubelet
 	// token is the clients' credential.
 	token string
 	// shardSelector selects the half of all config maps that has the stamped one.
@@ -76,7 +76,7 @@ func startPlane(t *testing.T, u user, pythonAddress string) *plane {
 	t.Logf("logs in %s", p.Dir)
 	p.admin = p.connect(p.B, cluster.AdminToken)
 	p.admin.Get(t, "/readyz") // connects before startRoutes makes B's relay refuse
-	p.kubelet = kubelet.New(p.Dir)
+	p.kubelet = fakekubelet.New(p.Dir)
 	t.Cleanup(p.kubelet.Close)
 	p.createObjects()
 	if u == serviceAccount {

@@ -10,9 +10,9 @@ import (
 
 	"k8s.io/klog/v2"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/modes"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/modes"
+	"weir.dev/tests/real/internal/wait"
 )
 
 const (

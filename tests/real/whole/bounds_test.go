@@ -11,7 +11,8 @@ import (
 	"slices"
 	"strings"
 
-	"weir.dev/tests/real/audit"
+	"weir.dev/tests/real/internal/audit"
+	"weir.dev/tests/real/internal/kubemark"
 )
 
 const (
@@ -26,13 +27,13 @@ const (
 	reloadReviews = 2*50 + 20*8
 )
 
-func isOfNode(e audit.Entry) bool { return slices.Contains(programs, CallerOf(e)) }
+func isOfNode(e audit.Entry) bool { return slices.Contains(programs, kubemark.CallerOf(e)) }
 
 func isNodeWatch(e audit.Entry) bool { return isOfNode(e) && e.Verb == "watch" }
 
 func isNodeList(e audit.Entry) bool { return isOfNode(e) && e.Verb == "list" }
 
-func isWeirs(e audit.Entry) bool { return CallerOf(e) == WeirItself }
+func isWeirs(e audit.Entry) bool { return kubemark.CallerOf(e) == kubemark.WeirItself }
 
 func isReview(e audit.Entry) bool {
 	return isWeirs(e) && strings.HasSuffix(e.ObjectRef.Resource, "reviews")
@@ -40,7 +41,7 @@ func isReview(e audit.Entry) bool {
 
 // isForwarderCheck includes /readyz, since the tests have no balancer.
 func isForwarderCheck(e audit.Entry) bool {
-	return CallerOf(e) == ForwarderCheck || CallerOf(e) == BalancerCheck
+	return kubemark.CallerOf(e) == kubemark.ForwarderCheck || kubemark.CallerOf(e) == kubemark.BalancerCheck
 }
 
 func (p *phase) atMost(what string, got, bound int) {
@@ -53,12 +54,12 @@ func (p *phase) atMost(what string, got, bound int) {
 }
 
 // routineRequests returns the fixed requests of all of weir's processes during a measurement.
-func (p *phase) routineRequests(m *Measurement) int {
+func (p *phase) routineRequests(m *kubemark.Measurement) int {
 	return int(routineRate * m.Elapsed.Seconds() * float64(p.Setup.Processes()))
 }
 
 // checkIdleLoad is for 40 s without a change.
-func (p *phase) checkIdleLoad(m *Measurement) {
+func (p *phase) checkIdleLoad(m *kubemark.Measurement) {
 	p.Helper()
 	p.atMost("the forwarders' checks at the apiserver", m.Count(isForwarderCheck), 0)
 	// Without local authorization, a kube-proxy's token and its four watches are reviewed once in 5 minutes: 0.7 times in 40 s.
@@ -68,7 +69,7 @@ func (p *phase) checkIdleLoad(m *Measurement) {
 
 // checkRecoveryLoad is for an outage of the apiserver and the minute after it. The goal is 2,500 requests. Heartbeats and new pods
 // take 1,000 of them with or without weir, which leaves a third of a request for each watch.
-func (p *phase) checkRecoveryLoad(m *Measurement) {
+func (p *phase) checkRecoveryLoad(m *kubemark.Measurement) {
 	p.Helper()
 	// Mirrors serve the watches, or answer 410 themselves. A tenth may be passed while a mirror reloads.
 	p.atMost("the nodes' watches at the apiserver", m.Count(isNodeWatch), p.Watches/10)
@@ -88,11 +89,11 @@ func (p *phase) checkRecoveryLoad(m *Measurement) {
 }
 
 // checkNoMove fails if the apiserver itself has answered one of the programs, so that a forwarder has left weir.
-func (p *phase) checkNoMove(m *Measurement, staying ...Caller) {
+func (p *phase) checkNoMove(m *kubemark.Measurement, staying ...kubemark.Caller) {
 	p.Helper()
 	moved := map[string]bool{}
 	for _, r := range m.NodeRequests {
-		if r.Source == FromAPIServer && r.Code < http.StatusInternalServerError && slices.Contains(staying, r.Program) {
+		if r.Source == kubemark.FromAPIServer && r.Code < http.StatusInternalServerError && slices.Contains(staying, r.Program) {
 			moved[string(r.Program)+" on "+r.Node] = true
 		}
 	}
@@ -102,7 +103,7 @@ func (p *phase) checkNoMove(m *Measurement, staying ...Caller) {
 var blame = regexp.MustCompile(`.*(does not accept weir|weir may not).*`)
 
 // checkNoBlame fails if weir has taken the 403 of a starting apiserver for a fault of its certificate or permissions.
-func (p *phase) checkNoBlame(m *Measurement) {
+func (p *phase) checkNoBlame(m *kubemark.Measurement) {
 	p.Helper()
 	if lines := blame.FindAllString(m.WeirLog, -1); len(lines) > 0 {
 		p.Errorf("weir blames its certificate or permissions %d times, first:\n%s", len(lines), lines[0])

@@ -10,10 +10,11 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/generator"
-	"weir.dev/tests/real/modes"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/benchrun"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/kubemark"
+	"weir.dev/tests/real/internal/modes"
+	"weir.dev/tests/real/internal/wait"
 )
 
 const (
@@ -34,17 +35,17 @@ type nodeLoad struct {
 
 func TestFleet(t *testing.T) {
 	nodes := modes.Count(t, "WEIR_NODES", 24, 24)
-	c, err := Start(t.Context(), Shape{Nodes: nodes, Apps: (nodes + 1) / 2, Replicas: fleetReplicas})
+	c, err := kubemark.Start(t.Context(), kubemark.Shape{Nodes: nodes, Apps: (nodes + 1) / 2, Replicas: fleetReplicas})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
 	sides := []struct {
 		name  string
-		setup Setup
-	}{{"direct", Direct}, {"weir", Kubeadm}}
+		setup kubemark.Setup
+	}{{"direct", kubemark.Direct}, {"weir", kubemark.Kubeadm}}
 	// All hollow nodes come first, so that they do not see the fleet's objects.
-	ofHollowNodes := map[Setup]nodeLoad{}
+	ofHollowNodes := map[kubemark.Setup]nodeLoad{}
 	for _, side := range sides {
 		t.Run("hollow-"+side.name, func(t *testing.T) {
 			ofHollowNodes[side.setup] = (&phase{T: t, Cluster: c, ctx: t.Context()}).loadOfHollowNodes(side.setup)
@@ -67,13 +68,13 @@ func TestFleet(t *testing.T) {
 func (p *phase) fleetSpread() time.Duration { return time.Duration(p.Nodes) * 300 * time.Millisecond }
 
 // install gives the side a new apiserver, which holds no memory of the last one.
-func (p *phase) install(setup Setup) {
+func (p *phase) install(setup kubemark.Setup) {
 	p.must(p.Stop())
 	p.must(p.RestartAPIServer(p.ctx, 0))
 	p.must(p.InstallWeir(p.ctx, setup))
 }
 
-func (p *phase) loadOfHollowNodes(setup Setup) nodeLoad {
+func (p *phase) loadOfHollowNodes(setup kubemark.Setup) nodeLoad {
 	p.install(setup)
 	p.must(p.StartForwarders(p.ctx, p.fleetSpread()/2))
 	start := func() error { return p.StartNodes(p.ctx, p.fleetSpread()) }
@@ -96,20 +97,22 @@ func (p *phase) loadOfHollowNodes(setup Setup) nodeLoad {
 	restart := p.measure(start)
 	// These nodes are too young to renew a watch or to report their status, so those are added at their mean rates.
 	later := p.renewalsPerSecond(first.NodeRequests) + float64(p.Nodes)/statusInterval.Seconds()
-	isOfPod := func(r NodeRequest) bool { return !isHeartbeat(r) }
-	isNoStatus := func(r NodeRequest) bool { return r.Resource != "nodes/status" }
+	isOfPod := func(r kubemark.NodeRequest) bool { return !isHeartbeat(r) }
+	isNoStatus := func(r kubemark.NodeRequest) bool { return r.Resource != "nodes/status" }
 	return nodeLoad{
 		firstStart: float64(len(first.NodeRequests)),
 		restart:    float64(len(restart.NodeRequests)),
-		restartCPU: restart.CPU[APIServer],
+		restartCPU: restart.CPU[kubemark.APIServer],
 		steady:     count(idle.NodeRequests, isNoStatus) + later*fleetPhaseTime.Seconds(),
 		perPod:     count(rollout.NodeRequests, isOfPod) / (rolledOutApps * fleetReplicas),
 	}
 }
 
-func isHeartbeat(r NodeRequest) bool { return r.Resource == "leases" || r.Resource == "nodes/status" }
+func isHeartbeat(r kubemark.NodeRequest) bool {
+	return r.Resource == "leases" || r.Resource == "nodes/status"
+}
 
-func count(requests []NodeRequest, matches func(NodeRequest) bool) (count float64) {
+func count(requests []kubemark.NodeRequest, matches func(kubemark.NodeRequest) bool) (count float64) {
 	for _, r := range requests {
 		if matches(r) {
 			count++
@@ -119,7 +122,7 @@ func count(requests []NodeRequest, matches func(NodeRequest) bool) (count float6
 }
 
 // renewalsPerSecond is the rate at which these watches will time out.
-func (p *phase) renewalsPerSecond(requests []NodeRequest) (rate float64) {
+func (p *phase) renewalsPerSecond(requests []kubemark.NodeRequest) (rate float64) {
 	for _, r := range requests {
 		if !r.IsOpenedWatch() {
 			continue
@@ -133,20 +136,20 @@ func (p *phase) renewalsPerSecond(requests []NodeRequest) (rate float64) {
 	return rate
 }
 
-func (p *phase) loadOfFleet(setup Setup) nodeLoad {
+func (p *phase) loadOfFleet(setup kubemark.Setup) nodeLoad {
 	p.install(setup)
 	kubeconfig, err := p.Plane.WriteKubeconfig("fleet", p.Endpoint(), cluster.AdminToken)
 	p.must(err)
 	// The endpoint is in this test's own network namespace.
-	run, err := generator.Start(p.ctx, cluster.WeirBinary(), p.Plane.Dir, "fleet", "--kubeconfig", kubeconfig, "--i-own-this-cluster", "--no-metrics",
+	run, err := benchrun.Start(p.ctx, cluster.WeirBinary(), p.Plane.Dir, "fleet", "--kubeconfig", kubeconfig, "--i-own-this-cluster", "--no-metrics",
 		"--node-certificates", "--agents=0", "--immutable=0", "--pod-starts=3", fmt.Sprint("--nodes=", p.Nodes),
-		fmt.Sprint("--pods-per-node=", p.Pods()/p.Nodes), fmt.Sprint("--services=", p.Apps), fmt.Sprint("--namespaces=", Teams),
+		fmt.Sprint("--pods-per-node=", p.Pods()/p.Nodes), fmt.Sprint("--services=", p.Apps), fmt.Sprint("--namespaces=", kubemark.Teams),
 		fmt.Sprintf("--duration=%dms", fleetPhaseTime.Milliseconds()), fmt.Sprintf("--restart-over=%dms", p.fleetSpread().Milliseconds()))
 	p.must(err)
 	defer run.Close()
-	var last *Measurement
+	var last *kubemark.Measurement
 	for range 4 {
-		p.must(generator.WithSigner(p.ctx, p.Plane, p.Plane.A.Direct(), run.Prepare))
+		p.must(benchrun.WithSigner(p.ctx, p.Plane, p.Plane.A.Direct(), run.Prepare))
 		last = p.measure(run.Measure)
 	}
 	report := run.Finish()
@@ -160,11 +163,11 @@ func (p *phase) loadOfFleet(setup Setup) nodeLoad {
 		}
 	}
 	restart := report.Rows[3]
-	if mirrored := restart.Figure("requests that a mirror answered"); setup != Direct && mirrored < restart.Count/2 {
+	if mirrored := restart.Figure("requests that a mirror answered"); setup != kubemark.Direct && mirrored < restart.Count/2 {
 		p.Errorf("mirrors served %d of %d watches", mirrored, restart.Count)
 	}
 	perPod := (requests[2] - requests[1]) / float64(report.Rows[2].Figure("pods"))
-	return nodeLoad{firstStart: requests[0], restart: requests[3], steady: requests[1], perPod: perPod, restartCPU: last.CPU[APIServer]}
+	return nodeLoad{firstStart: requests[0], restart: requests[3], steady: requests[1], perPod: perPod, restartCPU: last.CPU[kubemark.APIServer]}
 }
 
 func (p *phase) checkNear(what string, got, want float64) {

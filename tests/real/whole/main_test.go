@@ -1,5 +1,5 @@
-// The cluster of the tests, and the checks that end every phase.
-
+// Package whole counts the requests that a whole cluster with hollow nodes sends the apiserver through weir. This file has the
+// cluster of the tests, and the checks that end every phase.
 package whole
 
 import (
@@ -12,17 +12,18 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/modes"
+	"weir.dev/tests/real/internal/kubemark"
+	"weir.dev/tests/real/internal/modes"
 )
 
 var shared struct {
-	*Cluster
+	*kubemark.Cluster
 	// isHealthy is set while the cluster runs, and its last phase has passed.
 	isHealthy bool
 }
 
 func TestMain(m *testing.M) {
-	if err := Isolate(); err != nil {
+	if err := kubemark.Isolate(); err != nil {
 		fmt.Fprintln(os.Stderr, "a whole cluster needs root, iproute2 and nftables:", err)
 		os.Exit(1)
 	}
@@ -36,14 +37,14 @@ func TestMain(m *testing.M) {
 // phase is a test's turn with the running cluster.
 type phase struct {
 	*testing.T
-	*Cluster
+	*kubemark.Cluster
 	ctx       context.Context
-	readiness Readiness
+	readiness kubemark.Readiness
 }
 
 // runPhase runs a subtest. It starts weir and the nodes anew, unless the last phase has passed with the same setup. After the
 // subtest's own steps, all nodes must work through their usual server.
-func runPhase(t *testing.T, name string, setup Setup, steps func(*phase)) {
+func runPhase(t *testing.T, name string, setup kubemark.Setup, steps func(*phase)) {
 	t.Run(name, func(t *testing.T) {
 		ctx, cancel := signal.NotifyContext(t.Context(), os.Interrupt, syscall.SIGTERM)
 		defer cancel()
@@ -68,15 +69,15 @@ func runPhase(t *testing.T, name string, setup Setup, steps func(*phase)) {
 }
 
 var (
-	programs = []Caller{Kubelet, KubeProxy}
+	programs = []kubemark.Caller{kubemark.Kubelet, kubemark.KubeProxy}
 	// atWeir includes passed watches: weir passes a watch that resumes from below its window.
-	atWeir = []Source{FromMirror, PassedThrough}
+	atWeir = []kubemark.Source{kubemark.FromMirror, kubemark.PassedThrough}
 )
 
-func startOnce(ctx context.Context, t *testing.T) *Cluster {
+func startOnce(ctx context.Context, t *testing.T) *kubemark.Cluster {
 	if shared.Cluster == nil {
 		nodes := modes.Count(t, "WEIR_NODES", 24, 24)
-		c, err := Start(ctx, Shape{Nodes: nodes, Apps: (nodes + 1) / 2, Replicas: 4})
+		c, err := kubemark.Start(ctx, kubemark.Shape{Nodes: nodes, Apps: (nodes + 1) / 2, Replicas: 4})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -86,7 +87,7 @@ func startOnce(ctx context.Context, t *testing.T) *Cluster {
 	return shared.Cluster
 }
 
-func (p *phase) deploy(setup Setup) {
+func (p *phase) deploy(setup kubemark.Setup) {
 	const spread = 10 * time.Second
 	p.must(p.Stop())
 	p.must(p.InstallWeir(p.ctx, setup))
@@ -101,11 +102,11 @@ func (p *phase) deploy(setup Setup) {
 	p.Logf("%d nodes have %d pods and %d watches", p.Nodes, p.Pods(), p.Watches)
 }
 
-func (p *phase) usualSources(program Caller) []Source {
+func (p *phase) usualSources(program kubemark.Caller) []kubemark.Source {
 	if p.UsesWeir(program) {
 		return atWeir
 	}
-	return []Source{FromAPIServer}
+	return []kubemark.Source{kubemark.FromAPIServer}
 }
 
 func (p *phase) must(err error) {
@@ -116,7 +117,7 @@ func (p *phase) must(err error) {
 }
 
 // measure runs a step, and logs its details.
-func (p *phase) measure(step func() error) *Measurement {
+func (p *phase) measure(step func() error) *kubemark.Measurement {
 	p.Helper()
 	m, err := p.Measure(step)
 	p.must(err)
@@ -155,7 +156,7 @@ func (p *phase) logHeartbeats(since time.Time) {
 	p.Logf("the longest time between two heartbeats of a node: %.0f s", longest.Seconds())
 }
 
-func (p *phase) checkAt(program Caller, sources ...Source) {
+func (p *phase) checkAt(program kubemark.Caller, sources ...kubemark.Source) {
 	p.Helper()
 	if err := p.CheckSources(program, sources...); err != nil {
 		p.Error(err)
@@ -163,7 +164,7 @@ func (p *phase) checkAt(program Caller, sources ...Source) {
 }
 
 // awaitMove waits until the programs of all nodes watch at one of the sources, and every node has sent a heartbeat since.
-func (p *phase) awaitMove(moving []Caller, sources ...Source) error {
+func (p *phase) awaitMove(moving []kubemark.Caller, sources ...kubemark.Source) error {
 	for _, program := range moving {
 		if err := p.Await(p.ctx, "the forwarders' move", func() error { return p.CheckSources(program, sources...) }); err != nil {
 			return err

@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"time"
 
-	"weir.dev/tests/real/modes"
+	"weir.dev/tests/real/internal/modes"
 )
 
 // settings are the choices of one run.

@@ -41,12 +41,12 @@ var (
 	}
 	python = &tool{
 		name: "the Python client", probe: "python3 -c 'import ensurepip, sys; assert sys.version_info >= (3, 10)'", debian: "python3-venv",
-		pinned: []string{"tests/real/clients/python/install.sh"},
+		pinned: []string{"tests/real/internal/python/install.sh"},
 	}
 	airflow = &tool{
 		name: "Airflow", probe: "python3 -c 'import ensurepip, sys; assert sys.version_info >= (3, 11)'", debian: "python3-venv",
 		hint:   "install Python 3.11 or later, with its module venv",
-		pinned: []string{"tests/real/clients/python/install.sh", "tests/real/airflow/requirements.txt"},
+		pinned: []string{"tests/real/internal/python/install.sh", "tests/real/airflow/requirements.txt"},
 	}
 	namespaces = &tool{
 		name: "network namespaces", probe: "unshare --net sh -c 'ip link add type veth && tc qdisc show && nft add table ip probe'",

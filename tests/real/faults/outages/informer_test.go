@@ -11,9 +11,9 @@ import (
 	"sync"
 	"time"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // informer lists and watches like client-go's reflector, but shows who answered. It resumes after a lost connection, an ended

@@ -6,7 +6,7 @@ import (
 	"os"
 	"testing"
 
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 func TestMain(m *testing.M) {

@@ -13,9 +13,9 @@ import (
 
 	authorizationv1 "k8s.io/api/authorization/v1"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // An authorization webhook that is down decides nothing, so weir keeps the open watches that it had allowed, as the apiserver

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // When weir's own certificate expires, clients with good credentials get the apiserver's responses until it is renewed.

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 // The liveness rule: a mirror whose feed has no working watch, while the apiserver answers other requests, is stale whatever

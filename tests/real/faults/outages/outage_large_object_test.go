@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/record"
+	"weir.dev/tests/real/internal/client"
+	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/record"
 )
 
 // The apiserver writes six bytes of JSON for each "<", so an object that fits into etcd can exceed 8 MiB on the wire. Weir

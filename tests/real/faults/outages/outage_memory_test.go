@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 // One watch asks for a resource of 100 MB at a memory limit of 16 MiB. Weir abandons that mirror, passes its reads through,

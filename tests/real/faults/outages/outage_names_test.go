@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 // After a reconnect a feed requests its newest object by name. Names that are special in a field selector or a URL must

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/audit"
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/audit"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 // A restarted `weir serve` has no log from before its list, so its clients resume below the floor.

@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"testing"
 
-	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/internal/cluster"
 )
 
 // unavailableGauge is positive while a shard has no replica.

@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"weir.dev/tests/real/client"
+	"weir.dev/tests/real/internal/client"
 )
 
 // source is the first word of the Weir-Answered-By header.

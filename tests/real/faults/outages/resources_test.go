@@ -7,7 +7,7 @@ import (
 	"strings"
 	"sync"
 
-	"weir.dev/tests/real/client"
+	"weir.dev/tests/real/internal/client"
 )
 
 // namespace holds the tests' objects.

@@ -4,7 +4,7 @@
 set -euo pipefail
 umask 022
 here=$(cd "$(dirname "$0")" && pwd)
-requirements=$here/../../clients/python/requirements.txt
+requirements=$here/../../internal/python/requirements.txt
 key=$(cat "$0" "$requirements" "$here"/node/package-lock.json "$here"/java/pom.xml | sha256sum | cut -c1-16)
 out=${WEIR_NODES_TOOLS:-/var/cache/weir-nodes}/clients-$key
 if [ ! -e "$out/complete" ]; then
