@@ -21,16 +21,16 @@ build: ## the release build, in target/release
 
 image: ## the container image, in target/weir-image.tar; IMAGE=NAME:TAG names it, and WEIR_BIN saves the build
 	$(if $(WEIR_BIN),,WEIR_COMMIT=$(CLEAN_COMMIT) $(CARGO) build --release --locked --package weir-cli)
-	deploy/image.sh "$(or $(WEIR_BIN),$(or $(CARGO_TARGET_DIR),target)/release/weir)" target/weir-image.tar "$(IMAGE)"
+	release/image.sh "$(or $(WEIR_BIN),$(or $(CARGO_TARGET_DIR),target)/release/weir)" target/weir-image.tar "$(IMAGE)"
 
 dist: ## the last commit as a release, in target/dist: the archive, the chart, the image and their checksums
-	deploy/dist.sh
+	release/dist.sh
 
 publish: ## the last commit's image and chart, pushed to REGISTRY; DIST=target/dist saves the build
-	@deploy/publish.sh "$$REGISTRY" "$$DIST"
+	@release/publish.sh "$$REGISTRY" "$$DIST"
 
 attach: ## the archives in target/dist, as the GitHub release of TAG
-	@deploy/attach.sh "$$TAG" target/dist
+	@release/attach.sh "$$TAG" target/dist
 
 check: ## formatting, lints and licences
 	$(CARGO) fmt --all --check

@@ -13,7 +13,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked \
     --mount=type=cache,target=/src/target,sharing=locked \
     rm -rf target/release/.fingerprint/weir-* && \
     cargo build --release --locked --package weir-cli && \
-    deploy/licenses.sh /release/licenses && \
+    release/licenses.sh /release/licenses && \
     cp LICENSE /release && \
     strip -o /release/weir target/release/weir
 

@@ -1,4 +1,4 @@
-// The nodes' container images: weir's from deploy/image.sh, and others of this machine's programs.
+// The nodes' container images: weir's from release/image.sh, and others of this machine's programs.
 
 package nodes
 
@@ -70,7 +70,7 @@ func loadImages(dir string) error {
 		weirImage + "-2": cluster.WeirBinary(),
 		releasedImage:    os.Getenv(cluster.ReleasedBinaryEnv),
 	} {
-		if out, err := exec.Command(filepath.Join(checkout, "deploy/image.sh"), binary, archive, name).CombinedOutput(); err != nil {
+		if out, err := exec.Command(filepath.Join(checkout, "release/image.sh"), binary, archive, name).CombinedOutput(); err != nil {
 			return fmt.Errorf("building %s: %w\n%s", name, err, out)
 		}
 		if err := load(name); err != nil {

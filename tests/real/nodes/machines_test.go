@@ -127,7 +127,7 @@ func (all machines) loadImages(t *testing.T) {
 		check(t, each.image.write(archive))
 		load(each.nodes, each.image.name)
 	}
-	sh(t, fmt.Sprint(checkout, "/deploy/image.sh ", cluster.WeirBinary(), " ", archive, " ", weirImage))
+	sh(t, fmt.Sprint(checkout, "/release/image.sh ", cluster.WeirBinary(), " ", archive, " ", weirImage))
 	load(all[:1], weirImage)
 	for _, node := range all {
 		sh(t, fmt.Sprintf("%s images tag %s/pause:local %[2]s/pause:3.10.1", ctr(node.name), registry))

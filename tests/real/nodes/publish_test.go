@@ -99,7 +99,7 @@ func distOfTwoArchitectures(t *testing.T) (dist, version string) {
 	for _, machine := range []string{"x86_64", "aarch64"} {
 		archive := fmt.Sprintf("%s/weir-image-%s-%s-unknown-linux-gnu.tar", dist, version, machine)
 		sh(t, fmt.Sprintf(`uname() { [ "$1" = -m ] && echo %s || command uname "$@"; }; export -f uname; %q %q %q`,
-			machine, filepath.Join(checkout, "deploy/image.sh"), cluster.WeirBinary(), archive))
+			machine, filepath.Join(checkout, "release/image.sh"), cluster.WeirBinary(), archive))
 	}
 	return dist, version
 }

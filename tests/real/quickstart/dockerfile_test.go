@@ -84,7 +84,7 @@ func TestImageFromTheDockerfile(t *testing.T) {
 
 	h.output("install", "-D", h.smallWeir(), "release/weir")
 	h.output("cp", filepath.Join(source, "LICENSE"), "release")
-	h.output(filepath.Join(source, "deploy/licenses.sh"), "release/licenses")
+	h.output(filepath.Join(source, "release/licenses.sh"), "release/licenses")
 	build("released.tar", "--build-context", "binary="+filepath.Join(h.dir, "release"))
 	if got := h.versionIn("released.tar", volumes...); got != "weir 1.2.3 (abcdef12)" {
 		t.Errorf("the image of an unpacked release has %q", got)

@@ -110,7 +110,7 @@ func TestImageRunsAndIsReproducible(t *testing.T) {
 	source := h.copyCheckout()
 	h.output("bash", "-c", `umask 077; make --directory "$1" image WEIR_BIN="$2" IMAGE=`, "bash", source, h.weir)
 	archive := filepath.Join(source, "target/weir-image.tar")
-	h.output(filepath.Join(checkout(t), "deploy/image.sh"), h.weir, "second.tar")
+	h.output(filepath.Join(checkout(t), "release/image.sh"), h.weir, "second.tar")
 	if !bytes.Equal(readFile(t, archive), readFile(t, filepath.Join(h.dir, "second.tar"))) {
 		t.Error("another checkout, time and umask give another archive")
 	}
@@ -142,7 +142,7 @@ func TestImageHasTheNameThatAKubeletAsksFor(t *testing.T) {
 		"localhost/weir:local":       "localhost/weir:local",
 		"weir.test:5000/a/b_c:local": "weir.test:5000/a/b_c:local",
 	} {
-		h.output(filepath.Join(checkout(t), "deploy/image.sh"), small, "image.tar", name)
+		h.output(filepath.Join(checkout(t), "release/image.sh"), small, "image.tar", name)
 		var index struct {
 			Manifests []struct{ Annotations map[string]string }
 		}
@@ -177,7 +177,7 @@ func TestImageNamesAMistake(t *testing.T) {
 		{[]string{weir, "image.tar", "weir.test:5000/weir"}, "with a tag"},
 		{[]string{weir, "image.tar", `weir:"a"`}, "with a tag"},
 	} {
-		command := exec.CommandContext(t.Context(), filepath.Join(checkout(t), "deploy/image.sh"), c.args...)
+		command := exec.CommandContext(t.Context(), filepath.Join(checkout(t), "release/image.sh"), c.args...)
 		command.Dir = h.dir
 		if out, err := command.CombinedOutput(); err == nil || !strings.Contains(string(out), c.message) {
 			t.Errorf("%q: want a failure with %q: %v\n%s", c.args, c.message, err, out)

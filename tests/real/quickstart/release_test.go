@@ -18,7 +18,7 @@ func TestReleaseRunsOutsideTheCheckout(t *testing.T) {
 	root := checkout(t)
 	commit := h.output("git", "-C", root, "rev-parse", "HEAD")[:8]
 	version := regexp.MustCompile(`(?m)^version = "(.*)"`).FindStringSubmatch(h.output("git", "-C", root, "show", commit+":Cargo.toml"))[1]
-	out, err := exec.CommandContext(t.Context(), filepath.Join(root, "deploy/dist.sh"), h.dir).CombinedOutput()
+	out, err := exec.CommandContext(t.Context(), filepath.Join(root, "release/dist.sh"), h.dir).CombinedOutput()
 	if err != nil {
 		t.Fatalf("dist.sh: %v\n%s", err, out)
 	}

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Publishes the last commit: deploy/publish.sh REGISTRY [DIRECTORY]
+# Publishes the last commit: release/publish.sh REGISTRY [DIRECTORY]
 # It pushes the image to REGISTRY/weir, and a chart that runs this image to REGISTRY/charts/weir. DIRECTORY saves the
 # build: it holds the output of dist.sh, from one machine for each architecture.
 set -euo pipefail
@@ -90,7 +90,7 @@ refuse_if_published() {
 
 if [ -z "${2:-}" ]; then
   refuse_if_published
-  "$checkout/deploy/dist.sh" "$dist"
+  "$checkout/release/dist.sh" "$dist"
 fi
 merge_images
 package_chart

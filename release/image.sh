@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Writes a weir binary as a container image, without a builder: deploy/image.sh BINARY ARCHIVE [NAME:TAG]
+# Writes a weir binary as a container image, without a builder: release/image.sh BINARY ARCHIVE [NAME:TAG]
 # The default name is weir:VERSION, as in the chart. The libraries and the CA bundle are this machine's, and the same
 # files give the same archive. That is an OCI layout, with the manifest.json that `docker load` reads.
 set -euo pipefail
@@ -12,7 +12,7 @@ fail() {
   exit 1
 }
 
-[ $# = 2 ] || [ $# = 3 ] || fail "usage: deploy/image.sh BINARY ARCHIVE [NAME:TAG]"
+[ $# = 2 ] || [ $# = 3 ] || fail "usage: release/image.sh BINARY ARCHIVE [NAME:TAG]"
 [ "$(uname -s)" = Linux ] || fail "the image is made of this machine's files, so it needs Linux. Build deploy/Dockerfile instead."
 shopt -s inherit_errexit
 case $(uname -m) in
@@ -92,7 +92,7 @@ add_ca_bundle() {
 add_licenses() {
   local file
   install -D -m 644 "$checkout/LICENSE" "$root/usr/share/doc/weir/LICENSE"
-  "$checkout/deploy/licenses.sh" "$root/usr/share/doc/weir/licenses"
+  "$checkout/release/licenses.sh" "$root/usr/share/doc/weir/licenses"
   # Those of the libraries and the bundle, where Debian's and Fedora's families keep them.
   for file in /usr/share/doc/{libc6,libgcc-s1,ca-certificates}/copyright /usr/share/common-licenses/{GPL-3,LGPL-2.1,MPL-2.0} \
     /usr/share/licenses/{glibc,libgcc}/*; do
@@ -152,7 +152,7 @@ config=$(store << JSON
     }
   },
   "rootfs": {"type": "layers", "diff_ids": ["sha256:$(digest < "$work/layer.tar")"]},
-  "history": [{"created": "1970-01-01T00:00:00Z", "created_by": "deploy/image.sh"}]
+  "history": [{"created": "1970-01-01T00:00:00Z", "created_by": "release/image.sh"}]
 }
 JSON
 )

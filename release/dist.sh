@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds a release from the last commit: deploy/dist.sh [DIRECTORY]. The default is target/dist. It writes the
+# Builds a release from the last commit: release/dist.sh [DIRECTORY]. The default is target/dist. It writes the
 # archive with the binary, the packaged chart, on Linux the image, and SHA256SUMS.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
@@ -20,7 +20,7 @@ git -C "$root" archive "$commit" | tar -x -C "$work/source"
 cd "$work/source"
 
 # These fail, if at all, before the long build.
-deploy/licenses.sh "$work/licenses"
+release/licenses.sh "$work/licenses"
 command -v helm > /dev/null || PATH=$(tests/tools/build.sh helm):$PATH
 helm package deploy/chart --destination "$work" > /dev/null
 
@@ -47,7 +47,7 @@ tar -c -z -f "$out/$name.tar.gz" -C "$work" --owner 0 --group 0 --sort name "$na
 mv "$work/weir-$version.tgz" "$out"
 if [[ $host == *-linux-* ]]; then
   files+=("weir-image-$version-$host.tar")
-  deploy/image.sh "$package/weir" "$out/${files[2]}"
+  release/image.sh "$package/weir" "$out/${files[2]}"
 fi
 cd "$out"
 sha256sum "${files[@]}" | tee SHA256SUMS

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Lists the crates in the binary with their licences in DIRECTORY/INDEX, and copies the licence files that each ships,
-# those of bundled C code included: deploy/licenses.sh DIRECTORY
+# those of bundled C code included: release/licenses.sh DIRECTORY
 set -euo pipefail
-out=$(realpath -m "${1:?usage: deploy/licenses.sh DIRECTORY}")
+out=$(realpath -m "${1:?usage: release/licenses.sh DIRECTORY}")
 cd "$(dirname "$0")/.."
 mkdir -p "$out"
 # Vulnerability scanners find the crates' versions by this file's name, in the archive and in both images.

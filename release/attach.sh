@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Creates the GitHub release of a tag, with the archives of dist.sh and their checksums: deploy/attach.sh TAG DIRECTORY
+# Creates the GitHub release of a tag, with the archives of dist.sh and their checksums: release/attach.sh TAG DIRECTORY
 set -euo pipefail
 shopt -s nullglob
 tag=${1:?set TAG to the tag of the release, such as v1.2.3}
