@@ -15,7 +15,6 @@ const LIST: &str = "/api/v1/namespaces/team-0/configmaps?resourceVersion=0";
 async fn start() -> World {
     let world = World::with(1_022, |settings| {
         settings.mirrors = vec!["configmaps", "pods"];
-        settings.has_relays = true;
         settings.before = define_rbac;
         settings.authorizers = UpstreamAuthorizers::Rbac;
     })
@@ -127,9 +126,10 @@ async fn one_probe_without_a_response_is_no_restart() {
     let _open = watch(&world, &world.add_pod_with_token("agent")).await;
     poll(&world.client, 30).await;
     let mark = world.mark();
-    world.cut(0);
+    // A frozen instance still answers pings. Behind a cut link, the connection would end before the probe times out.
+    world.sim.instance(0).freeze();
     world.until("a probe times out", || world.sees_instance_as(0, "not ready")).await;
-    world.heal(0);
+    world.sim.instance(0).thaw();
     poll(&world.client, 30).await;
     assert!(world.sees_instance_as(0, "ready"));
     assert_eq!(checks_since(&world, mark), 0);

@@ -155,8 +155,6 @@ pub(crate) struct World {
     instances: Vec<Instance>,
     /// One group of relays per instance.
     relays: Vec<Relays>,
-    /// The addresses at which the proxy reaches the instances, which may be those of relays.
-    upstream_addresses: Vec<String>,
     directory: Directory,
 }
 
@@ -405,7 +403,6 @@ impl World {
         let tasks = Lifecycle::new();
         let relays: Vec<_> = instances.iter().map(|_| Relays::new(tasks.clone())).collect();
         let urls = cluster::urls(&instances, settings.has_relays.then_some(&relays));
-        let upstream_addresses = urls.iter().map(|url| url.authority().unwrap().to_string()).collect();
         let own = UpstreamOptions { origin, urls };
         let mut options = own.clone();
         if settings.has_direct_nodes {
@@ -441,7 +438,6 @@ impl World {
             requests,
             instances,
             relays,
-            upstream_addresses,
             directory,
         };
         // A fault before a feed's first watch would miss it, and the simulator keeps the feed's connection.
@@ -479,7 +475,7 @@ impl World {
 
     /// Whether weir's metric shows an instance in this state.
     pub(crate) fn sees_instance_as(&self, instance: usize, state: &str) -> bool {
-        let address = &self.upstream_addresses[instance];
+        let address = self.instances[instance].server.address;
         self.metric(&format!(r#"weir_apiserver_state{{apiserver="{address}",state="{state}"}}"#)) > 0.0
     }
 
