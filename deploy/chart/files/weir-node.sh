@@ -4,10 +4,10 @@
 #
 # kubelet.conf is the only record of where the kubelet is. It is replaced by a rename, and only by a file that works, so the script
 # may end at any point. A new forwarder starts on the port that kubelet.conf does not name, so a failed update changes nothing.
-# shellcheck disable=SC2154
 set -euo pipefail
 
 #SETTINGS#
+: "${weir:?}" "${weir_ca:?}" "${image:?}" "${haproxy_cfg:?}" "${forwarder_pod:?}"
 
 etc=/etc/kubernetes
 conf=$etc/kubelet.conf

@@ -106,6 +106,8 @@ var gatePlans = []plan{
 	{name: "node-script", dir: "forwarder", seconds: 60, waits: true, threads: "8", only: scriptTests, needs: []*tool{haproxy}},
 
 	{name: "ruff", command: []string{"tests/ruff.sh"}, needs: []*tool{python}},
+	{name: "shellcheck", command: []string{"tests/shellcheck.sh"}, needs: []*tool{git, shellcheck}},
+	{name: "javascript", command: []string{"tests/javascript.sh"}, needs: []*tool{git, npm}},
 	{name: "macos", seconds: 230, command: []string{"tests/macos.sh"}, needs: []*tool{minimumRust}},
 	{name: "make-test", alone: true},
 	{name: "browser", rust: "command", seconds: 30, only: browserTests + " " + heapMetricTest, ignored: true, needs: []*tool{browser}},

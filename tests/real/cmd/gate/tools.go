@@ -24,6 +24,9 @@ type tool struct {
 	isOnPath bool
 }
 
+// hasConda is the probe for an installer of conda-forge's packages.
+const hasConda = `command -v "${WEIR_CONDA:-micromamba}"`
+
 var (
 	helm       = &tool{name: "Helm", pinned: []string{"tests/tools/build.sh", "helm"}, isOnPath: true}
 	prometheus = &tool{name: "Prometheus", pinned: []string{"tests/tools/build.sh", "prometheus", "promtool"}, isOnPath: true}
@@ -32,6 +35,8 @@ var (
 	openssl    = &tool{name: "OpenSSL", probe: "command -v openssl", debian: "openssl"}
 	haproxy    = &tool{name: "HAProxy", probe: "command -v haproxy", debian: "haproxy", hint: "install haproxy, and put its directory on PATH"}
 	node       = &tool{name: "Node.js", probe: "node --eval fetch", debian: "nodejs"}
+	npm        = &tool{name: "npm", probe: "command -v npm", debian: "npm"}
+	shellcheck = &tool{name: "ShellCheck", probe: hasConda + " || command -v shellcheck", debian: "shellcheck"}
 	git        = &tool{name: "git", probe: "command -v git", debian: "git"}
 	skopeo     = &tool{name: "skopeo", probe: "command -v skopeo", debian: "skopeo"}
 	buildah    = &tool{name: "buildah", probe: `[ "$(id -u)" = 0 ] && command -v buildah`, debian: "buildah", hint: "install buildah, and run as root"}
@@ -56,12 +61,12 @@ var (
 		name: "mount namespaces", probe: "unshare --mount mount -t tmpfs none /run", hint: "run as root, in a container that may mount",
 	}
 	oldestAPIServer = &tool{
-		name: "the oldest kube-apiserver", probe: `command -v "${WEIR_CONDA:-micromamba}"`,
+		name: "the oldest kube-apiserver", probe: hasConda,
 		hint:   "install micromamba, or export WEIR_CONDA=conda",
 		pinned: []string{"tests/real/install-oldest.sh"},
 	}
 	minimumRust = &tool{
-		name: "the oldest supported Rust", probe: oldestAPIServer.probe, hint: oldestAPIServer.hint,
+		name: "the oldest supported Rust", probe: hasConda, hint: oldestAPIServer.hint,
 		pinned: []string{"tests/minimum-rust.sh", "--version"},
 	}
 	arm64Tools = &tool{
@@ -74,7 +79,7 @@ var (
 	realNodes = &tool{
 		name: "a cluster with real nodes",
 		probe: `[ -n "$WEIR_CLUSTER" ] || { [ "$(id -u)" = 0 ] && unshare --user true &&
-			command -v apt-get && command -v ip && command -v mvn && command -v "${WEIR_CONDA:-micromamba}"; }`,
+			command -v apt-get && command -v ip && command -v mvn && ` + hasConda + `; }`,
 		hint: "run as root on Debian 12 with micromamba, maven and iproute2, or see WEIR_CLUSTER in tests/real/README.md",
 	}
 )
