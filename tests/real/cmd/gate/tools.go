@@ -66,7 +66,7 @@ var (
 		pinned: []string{"tests/real/install-oldest.sh"},
 	}
 	minimumRust = &tool{
-		name: "the oldest supported Rust", probe: hasConda, hint: oldestAPIServer.hint,
+		name: "the oldest supported Rust", probe: hasConda + " || command -v rustup", hint: "install rustup or micromamba",
 		pinned: []string{"tests/minimum-rust.sh", "--version"},
 	}
 	arm64Tools = &tool{
