@@ -7,7 +7,7 @@
 set -euo pipefail
 
 #SETTINGS#
-: "${weir:?}" "${weir_ca:?}" "${image:?}" "${haproxy_cfg:?}" "${forwarder_pod:?}"
+declare weir weir_ca image haproxy_cfg forwarder_pod
 
 etc=/etc/kubernetes
 conf=$etc/kubelet.conf
