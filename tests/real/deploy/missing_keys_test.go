@@ -118,19 +118,3 @@ func TestOnlyFalseTurnsTheDefaultAuditOff(t *testing.T) {
 		}
 	}
 }
-
-func TestAReleaseThatReusesTheValuesOf060GetsTheDefaultAuditAndEvents(t *testing.T) {
-	t.Parallel()
-	r := newRelease(t, "audited", "tests/real/deploy/testdata/chart-33dcd6bd.tgz", routingOff)
-	upgrade := func(flags ...string) (args, events []string) {
-		m := r.install(t, r.namespace, flags...)
-		return m.server(t).Spec.Template.Spec.Containers[0].Args, eventGrants(t, m, "weir-mirrored-"+r.namespace)
-	}
-	if args, events := upgrade("--reuse-values"); slices.Contains(args, noDefaultAudit) || !slices.Equal(events, allEventGrants) {
-		t.Errorf("the upgraded pods have the arguments %q, and may %q", args, events)
-	}
-	args, events := upgrade("--reuse-values", "--set=defaultAudit=false,onDemand.events=false")
-	if !slices.Contains(args, noDefaultAudit) || len(events) > 0 {
-		t.Errorf("with both values false, the pods have the arguments %q, and may %q", args, events)
-	}
-}

@@ -11,7 +11,7 @@ import (
 
 const (
 	// ReleasedCommit is the last release.
-	ReleasedCommit = "33dcd6bd"
+	ReleasedCommit = "0f422e84"
 	// ReleasedChart is the chart of ReleasedCommit, relative to the checkout. This command writes it:
 	//
 	//	git archive --prefix weir/ --output FILE COMMIT:deploy/chart
