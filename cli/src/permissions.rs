@@ -3,7 +3,8 @@
 //! Clients are authorized with their own credentials, so these roles do not give weir their permissions.
 //!
 //! The roles' names have a colon. The chart's names end in a namespace, which cannot have one, so applying the printed
-//! roles never replaces those of a release.
+//! roles never replaces those of a release. They end in the service account, so neither do they replace those of
+//! another account.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display, Formatter};
@@ -25,7 +26,7 @@ pub(crate) struct Scope {
 
 /// A ClusterRole. It displays as a manifest.
 pub(crate) struct Role {
-    pub(crate) name: &'static str,
+    pub(crate) name: String,
     pub(crate) rules: Vec<Rule>,
 }
 
@@ -101,8 +102,8 @@ impl Scope {
             need: Need::Optional,
             policy: PolicyRule::on(group, &["events"], &["list", "watch"]),
         });
-        let mirrored = Role { name: "weir:mirrored", rules: mirror_rules.chain(events).collect() };
-        let roles = [Role { name: "weir:shard", rules }, mirrored];
+        let mirrored = Role { name: "weir:mirrored".to_owned(), rules: mirror_rules.chain(events).collect() };
+        let roles = [Role { name: "weir:shard".to_owned(), rules }, mirrored];
         roles.into_iter().filter(|role| !role.rules.is_empty()).collect()
     }
 
@@ -120,7 +121,7 @@ impl Scope {
             need: Need::Optional,
             policy: PolicyRule::on("rbac.authorization.k8s.io", &kinds, &["list", "watch"]),
         });
-        Role { name: "weir:proxy", rules }
+        Role { name: "weir:proxy".to_owned(), rules }
     }
 
     /// The rules that would let weir write the tick object of every mirrored resource that has ticks.
@@ -205,7 +206,13 @@ pub(crate) fn local_authorization_role() -> Role {
         need: Need::LocalAuthorization,
         policy: PolicyRule::on("", &["serviceaccounts"], &["list", "watch"]),
     };
-    Role { name: "weir:local-authorization", rules: vec![flagz, accounts] }
+    Role { name: "weir:local-authorization".to_owned(), rules: vec![flagz, accounts] }
+}
+
+/// The name of a role, and of its binding, for the service account `NAMESPACE:NAME`. A namespace has no colon, so no
+/// two accounts get the same name.
+pub(crate) fn name_for_account(role: &str, account: impl Display) -> String {
+    format!("{role}:{account}")
 }
 
 /// The rule for `--discover-apiservers`, which is needed in the namespace `default` only.
@@ -235,7 +242,7 @@ impl PolicyRule {
 impl Display for Role {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         writeln!(f, "apiVersion: rbac.authorization.k8s.io/v1\nkind: ClusterRole\nmetadata:")?;
-        writeln!(f, "  name: {}\nrules:", self.name)?;
+        writeln!(f, "  name: {}\nrules:", quoted(&self.name))?;
         self.rules.iter().try_for_each(|rule| write!(f, "  # {}\n{}", rule.reason, rule.policy))
     }
 }

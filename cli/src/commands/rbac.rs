@@ -1,6 +1,7 @@
 //! `weir rbac`: prints manifests with the minimum permissions for weir's own identity.
 
 use std::collections::BTreeSet;
+use std::fmt::{self, Display, Formatter};
 use std::path::PathBuf;
 use std::str::FromStr;
 
@@ -35,7 +36,8 @@ pub(crate) struct RbacArguments {
     /// Allow every built-in resource that weir mirrors on demand: all but leases and secrets.
     #[arg(long)]
     built_in: bool,
-    /// Bind the roles for reading the apiserver (`weir shard` or `weir serve`) to this service account.
+    /// Bind the roles for reading the apiserver (`weir shard` or `weir serve`) to this service account. The
+    /// names of the roles and bindings end in the account.
     #[arg(long, value_name = "NAMESPACE:NAME")]
     service_account: Option<ServiceAccount>,
     /// Bind the role for serving clients (`weir proxy` or `weir serve`) to this service account.
@@ -79,7 +81,12 @@ pub(crate) async fn rbac(arguments: RbacArguments) -> Result<(), CliError> {
     proxy.rules.retain(|rule| !(arguments.tokens_only && rule.need == Need::ClientCertificates));
     let serves = std::iter::once(proxy).chain(local);
     let all = reads.chain(serves.map(|role| (role, proxy_service_account)));
-    let manifests = all.flat_map(|(role, account)| {
+    let manifests = all.flat_map(|(mut role, account)| {
+        // An unbound role has an account in its name too, or it would replace one that another weir uses.
+        if let Some(owner) = account.as_ref().or(service_account.as_ref()).or(proxy_service_account.as_ref())
+        {
+            role.name = permissions::name_for_account(&role.name, owner);
+        }
         let binding = account.as_ref().map(|account| binding(&role, account));
         std::iter::once(role.to_string()).chain(binding)
     });
@@ -140,8 +147,14 @@ impl FromStr for ServiceAccount {
     }
 }
 
+impl Display for ServiceAccount {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.namespace, self.name)
+    }
+}
+
 fn binding(role: &Role, account: &ServiceAccount) -> String {
-    let (name, ServiceAccount { namespace, name: account }) = (role.name, account);
+    let (name, ServiceAccount { namespace, name: account }) = (quoted(&role.name), account);
     format!(
         "apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

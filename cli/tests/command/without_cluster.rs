@@ -1,5 +1,6 @@
 //! Tests of resource names and of the doctor while there is no apiserver. `tests/real/names` has the others.
 
+use std::collections::BTreeSet;
 use std::net::TcpListener;
 use std::path::PathBuf;
 
@@ -56,6 +57,33 @@ fn rbac_reads_no_kubeconfig_for_built_in_names() {
     assert_eq!((code, log.as_str()), (Some(0), ""));
     assert!(roles.contains("[\"apps\"]\n    resources: [\"deployments\"]"), "{roles}");
     assert!(roles.contains("[\"batch\"]\n    resources: [\"*\"]"), "{roles}");
+}
+
+#[test]
+fn rbac_prints_no_name_for_two_accounts() {
+    let names = |flags: &str| {
+        let arguments = format!("rbac --mirror pods --local-authorization {flags}");
+        let (_, roles, _) = weir(&arguments.split_whitespace().collect::<Vec<_>>());
+        roles
+            .lines()
+            .filter_map(|line| line.strip_prefix("  name: "))
+            .map(str::to_owned)
+            .collect::<BTreeSet<_>>()
+    };
+    let printed = [
+        "--service-account a-b:c --proxy-service-account a-b:c",
+        "--service-account a:b-c --proxy-service-account a:proxy",
+        "--service-account a:only",
+        "--proxy-service-account b:only",
+        "",
+    ]
+    .map(names);
+    assert!(printed.iter().all(|names| names.len() == 4), "{printed:?}");
+    assert_eq!(printed.iter().flatten().collect::<BTreeSet<_>>().len(), 20, "{printed:?}");
+    assert!(
+        printed[1].contains(r#""weir:mirrored:a:b-c""#) && printed[1].contains(r#""weir:proxy:a:proxy""#)
+    );
+    assert!(printed[4].contains(r#""weir:mirrored""#));
 }
 
 #[test]

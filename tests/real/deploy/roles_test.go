@@ -36,7 +36,7 @@ func grants(t *testing.T, m manifests) map[string]bool {
 	t.Helper()
 	found := map[string]bool{}
 	for _, binding := range all[rbacv1.ClusterRoleBinding](m) {
-		role := strings.Replace(binding.RoleRef.Name, "weir:", "weir-", 1)
+		role, _, _ := strings.Cut(strings.Replace(binding.RoleRef.Name, "weir:", "weir-", 1), ":")
 		for _, permission := range roles.Split(named[rbacv1.ClusterRole](t, m, binding.RoleRef.Name).Rules) {
 			for _, subject := range binding.Subjects {
 				found[fmt.Sprintf("%s %s:%s, by %s: %s", subject.Kind, subject.Namespace, subject.Name, role, permission)] = true

@@ -9,7 +9,7 @@ use super::ProcessRole;
 use super::report::{Check, Outcome, causes};
 use super::requests::{self, RequestError, ServiceAccount, Session};
 use crate::permissions::{
-    Need, PolicyRule, Role, Rule, Scope, apiserver_discovery_rule, local_authorization_role,
+    Need, PolicyRule, Role, Rule, Scope, apiserver_discovery_rule, local_authorization_role, name_for_account,
 };
 
 const CONCURRENT_REVIEWS: usize = 8;
@@ -40,6 +40,8 @@ impl Needs {
     async fn check_rules(&self, session: &Session, checks: &mut Vec<Check>) -> Result<(), RequestError> {
         let mut seen = Vec::new();
         for Role { name, rules } in self.roles() {
+            let account = session.user.strip_prefix("system:serviceaccount:");
+            let printed = account.map_or_else(|| name.clone(), |account| name_for_account(&name, account));
             for Rule { reason, need, policy } in rules {
                 let Some(outcome) = self.outcome_without(need) else { continue };
                 if seen.contains(&policy) {
@@ -48,7 +50,7 @@ impl Needs {
                 let check = Check::new(format!("weir may {}", describe(&policy)));
                 let denied = permissions(session, None, &policy, None).await?.denied;
                 let remedy = format!(
-                    "add this rule to the ClusterRole {name}, or the chart's {}, bound to {:?}",
+                    "add this rule to the ClusterRole {printed}, or the chart's {}, bound to {:?}",
                     name.replace(':', "-"),
                     session.user
                 );
