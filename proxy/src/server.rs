@@ -14,6 +14,7 @@ mod http2;
 mod idle;
 mod ignored_certificate;
 mod linger;
+mod number_sign;
 mod open;
 mod parse_error;
 mod rebalance;
@@ -57,6 +58,7 @@ use self::accept::{
 use self::http2::{MAX_STREAMS, StreamExecutor};
 use self::idle::{ConnectionActivity, Timeout, Timeouts};
 use self::linger::HTTP1_LINGER;
+use self::number_sign::{NumberSign, Targets};
 use self::open::OpenConnections;
 use self::parse_error::ExplainParseError;
 use self::rebalance::Rebalancing;
@@ -263,7 +265,8 @@ impl Server {
 
     async fn http1(self, stream: impl ByteStream, context: ConnectionContext) -> Result<(), BoxError> {
         let activity = ConnectionActivity::new();
-        let stream = ExplainParseError::new(activity.track_reads(stream), activity.clone());
+        let targets = Targets::default();
+        let stream = ExplainParseError::new(activity.track_reads(targets.scan(stream)), activity.clone());
         let write_timeout = self.write_timeout(activity, context.address);
         let responses = write_timeout.clone();
         // hyper drops the service when the connection is upgraded.
@@ -274,7 +277,11 @@ impl Server {
         let slot = session.clone();
         let service = service_fn(move |mut request: Request<Incoming>| {
             let handshake = Handshake::mark(&mut request).map(|handshake| (handshake, slot.clone()));
-            let is_last = is_draining || self.rebalancing.picks(&request);
+            let is_rejected = targets.next_has_number_sign();
+            if is_rejected {
+                request.extensions_mut().insert(NumberSign);
+            }
+            let is_last = is_rejected || is_draining || self.rebalancing.picks(&request);
             let response = context.clone().respond(request, responses.clone(), move |response| {
                 chunks::one_event_each(response);
                 if is_last && response.status() != StatusCode::SWITCHING_PROTOCOLS {
@@ -416,6 +423,9 @@ impl ConnectionContext {
         }
         coop::spend_on_request().await;
         let (parts, body) = request.into_parts();
+        if let Some(response) = number_sign::reject(&parts) {
+            return (response, None);
+        }
         if let Some(response) = forwarder_check::respond(&parts, self.proxy.upstream()) {
             return (response, None);
         }

@@ -3,13 +3,20 @@
 package inputs
 
 import (
+	"bufio"
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
+	"fmt"
+	"io"
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"weir.dev/tests/real/internal/client"
 	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/wait"
 )
 
 func TestRejectedURLsNameTheRemedy(t *testing.T) {
@@ -48,4 +55,66 @@ func TestRejectedURLsNameTheRemedy(t *testing.T) {
 			t.Errorf("%.80s: %d from %q: %s", path, got.Status, got.Header.Get(client.AnsweredByHeader), client.Excerpt(got.Body))
 		}
 	}
+}
+
+func TestANumberSignIsRejectedOnlyInTheURL(t *testing.T) {
+	t.Parallel()
+	w, err := plane.StartBefore(t.Context(), "number-sign", []string{"namespaces"}, plane.A)
+	check(t, err)
+	defer w.Kill()
+	const maps = "/api/v1/namespaces/default/configmaps"
+	const kept = maps + "/number-sign"
+	const object = `{"metadata": {"name": "number-sign"}, "data": {"a": "GET /a#b HTTP/1.1"}}`
+	steps := []rawStep{
+		{"PUT " + kept, object, http.StatusOK, "/a#b"},
+		{"DELETE " + kept + "?fieldManager=%237&dryRun=All", "", http.StatusOK, "Success"},
+		{"DELETE " + kept + "?fieldManager=#7&dryRun=All", "", http.StatusBadRequest, "%23"},
+	}
+	pipeline(t, plane.A.Direct(), []rawStep{{"POST " + maps, object, http.StatusCreated, ""}})
+	// weir closes the connection after one request in 1,000, to rebalance its clients.
+	for attempt := 1; !pipeline(t, w.Endpoint(0), steps); attempt++ {
+		if t.Logf("attempt %d: the connection was closed early", attempt); attempt == 3 {
+			t.FailNow()
+		}
+	}
+	pipeline(t, plane.A.Direct(), []rawStep{{"GET " + kept, "", http.StatusOK, ""}})
+}
+
+// rawStep is a request that is written by hand, because Go's client drops a fragment, and the response that it must get.
+type rawStep struct {
+	request, body string
+	code          int
+	text          string
+}
+
+// pipeline sends all requests before it checks the responses. It returns false if the server announces an early close.
+func pipeline(t *testing.T, at client.Endpoint, steps []rawStep) bool {
+	t.Helper()
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(at.CA)
+	connection, err := tls.Dial("tcp", strings.TrimPrefix(at.URL, "https://"), &tls.Config{RootCAs: roots})
+	check(t, err)
+	defer connection.Close()
+	check(t, connection.SetDeadline(time.Now().Add(wait.Timeout)))
+	var requests []byte
+	for _, step := range steps {
+		requests = fmt.Appendf(requests, "%s HTTP/1.1\r\nHost: weir\r\nAuthorization: Bearer %s\r\nUser-Agent: a #7\r\n"+
+			"Content-Type: application/json\r\nContent-Length: %d\r\n\r\n%s", step.request, cluster.AdminToken, len(step.body), step.body)
+	}
+	_, err = connection.Write(requests)
+	check(t, err)
+	responses := bufio.NewReader(connection)
+	for i, step := range steps {
+		response, err := http.ReadResponse(responses, nil)
+		check(t, err)
+		body, err := io.ReadAll(response.Body)
+		check(t, err)
+		if response.StatusCode != step.code || !strings.Contains(string(body), step.text) {
+			t.Errorf("%s: %d %s", step.request, response.StatusCode, body)
+		}
+		if response.Close {
+			return i == len(steps)-1
+		}
+	}
+	return true
 }
