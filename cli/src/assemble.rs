@@ -28,7 +28,8 @@ use crate::client_kubeconfig;
 use crate::error::CliError;
 use crate::monitor::MirrorOwner;
 use crate::names::{self, Mirrored, PrefixNames, Preloaded, Resolver};
-use crate::process::{ClientDrain, Process, is_stdout_reserved, memory};
+use crate::output::is_stdout_reserved;
+use crate::process::{ClientDrain, Process, memory};
 
 /// Assembles the server, waits until its first mirrors are ready and starts serving. Returns the listen address.
 pub(crate) async fn serve_clients(

@@ -13,8 +13,8 @@ use weir_upstream::{Upstream, is_exported_kubeconfig};
 
 use crate::args::listen::ListenArguments;
 use crate::error::CliError;
+use crate::output::reserve_stdout;
 use crate::output_file::{self, Content};
-use crate::process::reserve_stdout;
 
 const FLAG: &str = "--write-kubeconfig";
 /// A written kubeconfig has a few KiB. A file that is longer than this is not read to its end.

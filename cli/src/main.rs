@@ -80,6 +80,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    std::panic::set_hook(Box::new(output::report_panic));
     let command = match Arguments::try_parse() {
         Ok(Arguments { command }) => command,
         Err(error) => return reject(&error),
@@ -103,13 +104,8 @@ fn main() -> ExitCode {
             }
         }
     });
-    match result {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            output::report_error(&error);
-            error.exit_code()
-        }
-    }
+    output::finish(result.as_ref().err());
+    result.map_or_else(|error| error.exit_code(), |()| ExitCode::SUCCESS)
 }
 
 /// Prints the help, or else a usage error, in which clap would quote an argument as it is.

@@ -6,7 +6,6 @@ pub(crate) mod memory;
 mod mirrors;
 
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -23,6 +22,7 @@ use crate::args::common::CommonArguments;
 use crate::certificates::Certificates;
 use crate::error::CliError;
 use crate::monitor::Monitor;
+use crate::output::announce;
 
 /// Grace period for tasks to exit at shutdown.
 const GRACE_PERIOD: Duration = Duration::from_secs(10);
@@ -55,7 +55,7 @@ pub(crate) struct ClientDrain {
 }
 
 /// Runs a command on a runtime with one thread per core. Blocking tasks are not awaited at exit, because a
-/// read of stdin may never return.
+/// read of stdin or a write to a pipe may never return.
 pub(crate) fn block_on(command: impl Future<Output = Result<(), CliError>>) -> Result<(), CliError> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.map_err(|error| CliError::failed("start the runtime", error))?;
@@ -92,7 +92,7 @@ impl Process {
                     Monitor::start(role, &common.mirror, readiness.clone(), certificates.clone(), &lifecycle);
                 let admin =
                     Admin::start(port, readiness.clone(), metrics.clone(), monitor.routes(), &lifecycle);
-                print_line(&format!("admin: http://{}", admin.local_address()));
+                announce(&format!("admin: http://{}", admin.local_address()));
                 (Some(admin), Some(monitor))
             }
             None => (None, None),
@@ -183,30 +183,7 @@ async fn until_stdin_ends(lifecycle: Lifecycle) {
     }
 }
 
-static IS_STDOUT_RESERVED: AtomicBool = AtomicBool::new(false);
-
-/// Leaves stdout to a file that the user has sent there, so that another program can parse it.
-pub(crate) fn reserve_stdout() {
-    IS_STDOUT_RESERVED.store(true, Ordering::Relaxed);
-}
-
-/// Whether [`reserve_stdout`] was called.
-pub(crate) fn is_stdout_reserved() -> bool {
-    IS_STDOUT_RESERVED.load(Ordering::Relaxed)
-}
-
-/// Prints a line that scripts wait for. After [`reserve_stdout`], it goes to stderr.
-#[expect(clippy::print_stdout, clippy::print_stderr, reason = "this is the command's output")]
-pub(crate) fn print_line(line: &str) {
-    let line = weir_daemon::escape::lines(line);
-    if is_stdout_reserved() {
-        eprintln!("{line}");
-    } else {
-        println!("{line}");
-    }
-}
-
 /// Prints the `ready:` line.
 pub(crate) fn print_ready(address: SocketAddr) {
-    print_line(&format!("ready: https://{address}"));
+    announce(&format!("ready: https://{address}"));
 }

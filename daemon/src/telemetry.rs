@@ -1,9 +1,16 @@
 //! Sets up logging to stderr, as text or JSON lines. Stdout is reserved for command output.
 //!
+//! The log passes through a [`LineQueue`], so a reader that pauses or leaves costs log lines and nothing else.
+//!
 //! The `error` level is only for conditions that an operator must act on.
 
-use std::{env, fmt, io::IsTerminal};
+use std::io::{self, IsTerminal};
+use std::sync::OnceLock;
+use std::{env, fmt};
 
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::counter::ConstCounter;
 use tracing::dispatcher::SetGlobalDefaultError;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::field::RecordFields;
@@ -12,7 +19,7 @@ use tracing_subscriber::fmt::format::{DefaultFields, FormatEvent, FormatFields, 
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::{EnvFilter, filter::ParseError};
 
-use crate::escape;
+use crate::{LineQueue, escape};
 
 /// The environment variable that holds the log filter, for example `info,weir_proxy=debug`.
 pub(crate) const FILTER_VARIABLE: &str = "WEIR_LOG";
@@ -22,6 +29,11 @@ pub(crate) const FILTER_VARIABLE: &str = "WEIR_LOG";
 pub const ACCESS_LOG_TARGET: &str = "weir::access";
 
 const DEFAULT_FILTER: &str = "info";
+
+/// Further lines are dropped. The access log has this many when 8,000 watches end at once. The empty queue takes 256 KiB.
+const MAX_QUEUED_LINES: usize = 8_192;
+
+static QUEUE: OnceLock<LineQueue> = OnceLock::new();
 
 /// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -54,10 +66,11 @@ pub enum TelemetryError {
 pub fn start(format: LogFormat, filter: Option<&str>) -> Result<(), TelemetryError> {
     let filter = parse(&select_filter(filter, from_environment()))?;
     let access_log = format!("{ACCESS_LOG_TARGET}=info").parse().expect("the directive is constant");
+    let queue = QUEUE.get_or_init(|| LineQueue::start("log", MAX_QUEUED_LINES, io::stderr()));
     let logs = tracing_subscriber::fmt()
         .with_env_filter(filter.add_directive(access_log))
-        .with_writer(std::io::stderr)
-        .with_ansi(std::io::stderr().is_terminal());
+        .with_writer(move || queue)
+        .with_ansi(io::stderr().is_terminal());
     // Install only the subscriber, without the `log` bridge: the dependencies' `log` records are not needed.
     let started = match format {
         LogFormat::Text => tracing::subscriber::set_global_default(logs.fmt_fields(EscapedFields).finish()),
@@ -66,6 +79,23 @@ pub fn start(format: LogFormat, filter: Option<&str>) -> Result<(), TelemetryErr
         ),
     };
     started.map_err(TelemetryError::Again)
+}
+
+/// The queue before stderr, once logging has started. A process must flush it before it exits.
+pub fn queue() -> Option<&'static LineQueue> {
+    QUEUE.get()
+}
+
+/// The metric of dropped lines.
+#[derive(Debug)]
+pub(crate) struct LogMetrics;
+
+impl Collector for LogMetrics {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let dropped = ConstCounter::new(queue().map_or(0, LineQueue::dropped_lines));
+        let help = "Log lines that were dropped because stderr was read too slowly, or could not be written";
+        dropped.encode(encoder.encode_descriptor("log_dropped_lines", help, None, dropped.metric_type())?)
+    }
 }
 
 /// tracing escapes a message, but writes a field that is logged with `%` as it is.

@@ -14,7 +14,8 @@ use crate::args::listen::ListenArguments;
 use crate::args::route::RoutingArguments;
 use crate::client_kubeconfig;
 use crate::error::CliError;
-use crate::process::{Process, print_line};
+use crate::output::announce;
+use crate::process::Process;
 use crate::routing::refresh::{self, Refresher, State, WebhookInputs};
 use crate::routing::webhook::Webhook;
 
@@ -41,7 +42,7 @@ pub(crate) async fn start_routing(
         tls.spawn_reloader(lifecycle, &ReloadMetrics::default());
         let port = ClientPort::bind(address, tls.clone());
         let port = port.map_err(|error| CliError::usage("--route-listen", error))?;
-        print_line(&format!("webhook: https://{}", port.local_address()));
+        announce(&format!("webhook: https://{}", port.local_address()));
         let server = Webhook::new(state.subscribe(), lifecycle.clone());
         lifecycle.spawn_critical("webhook", server.run(port, tls.clone()));
         let certificates = &process.certificates;

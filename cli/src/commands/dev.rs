@@ -27,7 +27,8 @@ use crate::args::common::FeedArguments;
 use crate::args::heading;
 use crate::args::listen::ListenArguments;
 use crate::error::CliError;
-use crate::process::{Process, print_line, print_ready};
+use crate::output::announce;
+use crate::process::{Process, print_ready};
 use crate::{assemble, client_kubeconfig, output};
 
 /// Events that the simulated cluster retains: at least several minutes at the default rate.
@@ -358,14 +359,12 @@ impl DevArguments {
 fn print_examples(address: SocketAddr, kubeconfig: &Path, backend: &Backend) {
     let kubectl = format!("kubectl --kubeconfig {}", output::shell_word(kubeconfig));
     let curl = format!("curl -sk -H 'Authorization: Bearer {TOKEN}'");
-    print_line("\nin another terminal:\n");
-    print_line(&format!("  {kubectl} get pods -A --watch"));
+    announce("\nin another terminal:\n");
+    announce(&format!("  {kubectl} get pods -A --watch"));
     let Backend::Simulated(..) = backend else { return };
-    print_line(&format!("  {kubectl} create configmap hello --from-literal=a=b"));
-    print_line(&format!(
-        "  {curl} -i 'https://{address}/api/v1/pods?resourceVersion=0&limit=1' | head -c 600"
-    ));
-    print_line(&format!(
+    announce(&format!("  {kubectl} create configmap hello --from-literal=a=b"));
+    announce(&format!("  {curl} -i 'https://{address}/api/v1/pods?resourceVersion=0&limit=1' | head -c 600"));
+    announce(&format!(
         "  {curl} \"https://{address}/apis/metering.weir.test/v1/gauges?resourceVersion=0&\
          shardSelector=shardRange(object.metadata.uid,'0x0','0x8000000000000000')\" | head -c 600\n"
     ));

@@ -21,7 +21,8 @@ use crate::assemble;
 use crate::error::CliError;
 use crate::monitor::MirrorOwner;
 use crate::names::{Mirrored, Preloaded, Resolver};
-use crate::process::{Process, memory, print_line};
+use crate::output::announce;
+use crate::process::{Process, memory};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -123,7 +124,7 @@ pub(crate) async fn shard(arguments: ShardArguments) -> Result<(), CliError> {
     };
     if process.start(start).await?.is_some() {
         process.readiness.started();
-        print_line(&format!("ready: {address}"));
+        announce(&format!("ready: {address}"));
     }
     process.run().await
 }

@@ -20,7 +20,8 @@ pub(crate) const LIMIT: Duration = Duration::from_secs(300);
 /// A weir process and its directory. Dropping it kills the process and removes the directory.
 pub(crate) struct Running {
     pub(crate) child: Child,
-    stdout: BufReader<ChildStdout>,
+    /// `None` if the test has redirected it.
+    stdout: Option<BufReader<ChildStdout>>,
     pub(crate) directory: PathBuf,
 }
 
@@ -45,7 +46,7 @@ impl Running {
         })
     }
 
-    fn spawn(
+    pub(crate) fn spawn(
         first: &str,
         name: &str,
         kubeconfig: Option<PathBuf>,
@@ -58,12 +59,12 @@ impl Running {
         command.arg(kubeconfig.unwrap_or_else(|| directory.join("kubeconfig")));
         // Tests use a single connection, which a random GOAWAY would close.
         command.args(["--goaway-chance", "0"]);
-        change(&mut command);
         // Any temporary files that weir leaks end up in this directory.
         command.env("TMPDIR", &directory).stdout(Stdio::piped());
         command.stderr(std::fs::File::create(directory.join("log")).unwrap());
+        change(&mut command);
         let mut child = command.spawn().unwrap();
-        let stdout = BufReader::new(child.stdout.take().unwrap());
+        let stdout = child.stdout.take().map(BufReader::new);
         Self { child, stdout, directory }
     }
 
@@ -126,7 +127,7 @@ impl Running {
                     let _ = kill_process(pid, Signal::KILL);
                 }
             });
-            let text = read(&mut self.stdout);
+            let text = read(self.stdout.as_mut().unwrap());
             drop(done);
             text
         })

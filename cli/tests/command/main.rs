@@ -24,6 +24,8 @@ mod memory;
 #[cfg(test)]
 mod monitoring;
 #[cfg(test)]
+mod output;
+#[cfg(test)]
 mod readiness;
 #[cfg(test)]
 mod repeats;

@@ -2,8 +2,8 @@
 //!
 //! Each component keeps its metrics in a struct and registers them once with [`Metrics::with_registry`],
 //! which adds the `weir_` prefix. The registry is not global, so several instances can run in one test. They
-//! share only the values that belong to the process: its resource usage, and the failing operations in
-//! `retries`.
+//! share only the values that belong to the process: its resource usage, its dropped log lines, and the
+//! failing operations in `retries`.
 
 mod format;
 mod process;
@@ -18,6 +18,7 @@ use prometheus_client::{
 
 use crate::Lifecycle;
 use crate::retries::RetryMetrics;
+use crate::telemetry::LogMetrics;
 
 pub(crate) use self::format::Format;
 use self::process::{ProcessMetrics, TaskMetrics};
@@ -45,6 +46,7 @@ impl Metrics {
         weir.register("build", "Version and role of this process", build);
         weir.register_collector(Box::new(TaskMetrics(lifecycle.clone())));
         weir.register_collector(Box::new(RetryMetrics));
+        weir.register_collector(Box::new(LogMetrics));
         Self(Arc::new(Mutex::new(Registries { process, weir })))
     }
 

@@ -7,7 +7,7 @@ use weir_bench::run::{Endpoint, RunError};
 
 use super::progress::Progress;
 use crate::error::CliError;
-use crate::process::print_line;
+use crate::output::print_line;
 
 const NAMESPACES_STEP: &str =
     "waiting for the controller manager to remove the namespaces; --keep-namespaces skips this";

@@ -10,7 +10,7 @@ use weir_bench::{MeterOptions, Workload};
 
 use super::progress::Progress;
 use crate::args::parse;
-use crate::process::print_line;
+use crate::output::print_line;
 
 const MIN_IDLE: Duration = Duration::from_millis(500);
 const MAX_IDLE: Duration = Duration::from_secs(20);

@@ -9,7 +9,7 @@ use super::classify_error;
 use super::progress::Progress;
 use crate::args::parse;
 use crate::error::CliError;
-use crate::process::print_line;
+use crate::output::print_line;
 
 /// Arguments of `weir bench fill`.
 #[derive(Debug, Args)]

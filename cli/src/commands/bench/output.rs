@@ -11,7 +11,6 @@ use weir_daemon::escape;
 use crate::error::CliError;
 use crate::output;
 use crate::output_file::{self, Content};
-use crate::process::{print_line, reserve_stdout};
 
 /// Where the results go, and what they must meet.
 #[derive(Debug, Args)]
@@ -43,7 +42,7 @@ impl OutputArguments {
                 return Err(CliError::Usage("--json, --html: only one can go to standard output".to_owned()));
             }
             [false, false] => {}
-            _ => reserve_stdout(),
+            _ => output::reserve_stdout(),
         }
         Ok(())
     }
@@ -64,9 +63,7 @@ impl OutputArguments {
             other => other.to_string(),
         });
         let document = Document::new(report, &endpoints, &self.require, error);
-        if !report.rows.is_empty() {
-            print_line(&document.text());
-        }
+        let printed = if report.rows.is_empty() { Ok(()) } else { output::print_result(&document.text()) };
         if let Some(path) = &self.json {
             output_file::write(path, &output::json(&document), Content::Report)
                 .map_err(|error| unwritable("--json", path, &error))?;
@@ -75,7 +72,7 @@ impl OutputArguments {
             output_file::write(path, &escape::lines(&document.html()), Content::Report)
                 .map_err(|error| unwritable("--html", path, &error))?;
         }
-        measured?;
+        measured.and(printed)?;
         match document.misses().as_slice() {
             [] => document.invalidity().map_or(Ok(()), |reason| Err(CliError::InvalidResults(reason))),
             misses => Err(CliError::Unmet(misses.to_vec())),

@@ -2,7 +2,6 @@
 //! a per-run CA. A child that exits is restarted on the same address, but a usage error fails the start.
 //! Each reads a pipe that `weir dev` holds, so all exit when it does, however it ends.
 
-use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -19,7 +18,7 @@ use weir_peer::certs;
 
 use crate::admin_client;
 use crate::error::CliError;
-use crate::process::{is_stdout_reserved, print_line};
+use crate::output::{announce, write_unescaped};
 use crate::report::status::StatusReport;
 
 /// Below the ephemeral port range, so that a restarted child finds its port free.
@@ -125,7 +124,7 @@ impl Children {
             let address = ports.given_or_free(is_first.then_some(options.listen))?;
             let admin = ports.given_or_free(proxy_admin.filter(|_| is_first))?;
             if is_first && proxy_admin.is_some() {
-                print_line(&format!("admin: http://{admin}"));
+                announce(&format!("admin: http://{admin}"));
             }
             first = first.or(Some(address));
             let client_kubeconfig =
@@ -222,7 +221,7 @@ impl ChildSpec {
     /// Monitors one run of the child, until it exits or shutdown stops it.
     async fn monitor(&self, mut child: Child, lifecycle: &Lifecycle, rejected: &watch::Sender<bool>) {
         let Self { name, listen, admin, .. } = self;
-        print_line(&format!(
+        announce(&format!(
             "child: {name} pid {} listen {listen} admin {admin}",
             child.id().unwrap_or_default()
         ));
@@ -260,10 +259,7 @@ impl ChildSpec {
 
 /// Prints a child's audit event, and returns whether that worked. A blocked output blocks the child's too.
 async fn relay_audit_event(line: String) -> bool {
-    let write = move || match is_stdout_reserved() {
-        true => writeln!(std::io::stderr(), "{line}"),
-        false => writeln!(std::io::stdout(), "{line}"),
-    };
+    let write = move || write_unescaped((line + "\n").as_bytes());
     matches!(tokio::task::spawn_blocking(write).await, Ok(Ok(())))
 }
 
