@@ -12,10 +12,10 @@ use weir_daemon::clients::{ClientPort, ClientTls};
 use weir_daemon::memory_pressure::MemoryPressure;
 use weir_peer::{Caller, PeerTls};
 use weir_proxy::{
-    AccessLog, Audit, AuditOptions, AuditPolicy, Authorizer, AuthorizerOptions, Backing, Console,
-    DefaultAudit, Drain, LocalReplicaOptions, LogFile, MirrorMetrics, MirrorOptions, Mirrors, Observer,
-    Passthrough, PodReader, Proxy, ProxyOptions, ProxyParts, RbacReader, RecheckLimits, Rechecks,
-    ReplicaMetrics, Server, ServerOptions, Sink, Webhook,
+    AccessLog, Audit, AuditPolicy, Authorizer, AuthorizerOptions, Backing, Console, Drain,
+    LocalReplicaOptions, LogFile, MirrorMetrics, MirrorOptions, Mirrors, Observer, Passthrough, PodReader,
+    Proxy, ProxyOptions, ProxyParts, RbacReader, RecheckLimits, Rechecks, ReplicaMetrics, Server,
+    ServerOptions, Sink, Webhook,
 };
 use weir_shard_node::TickNamespace;
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
@@ -69,11 +69,12 @@ pub(crate) async fn serve_clients(
     );
     Box::pin(load_first_mirrors(process, listen, &mirrors, &mirrored, &preloaded)).await?;
     // After the mirrors, which have waited for the apiserver.
-    let audited = resolver.audited(&listen.audit.named()).await?;
+    let named = resolver.audited(&listen.audit.named()).await?;
+    let audited = AuditPolicy { named, default: listen.audit.default_for(address) };
     listen.audit.warn_of_unaudited(&policy);
     let ClientDrain { drain, .. } =
         process.clients.get_or_init(|| ClientDrain { drain: Drain::new(), duration: listen.drain });
-    let audit = new_audit(process, audited.clone(), listen.audit.default_for(address), audit_sinks);
+    let audit = new_audit(process, audited.clone(), audit_sinks);
     // After the last usage error, so that no connection warning precedes its message.
     crate::version_check::spawn(&upstream, lifecycle);
     let authorizer = start_authorizer(process, listen, &upstream, &mirrors, audited);
@@ -101,8 +102,8 @@ pub(crate) async fn serve_clients(
     Ok(address)
 }
 
-fn new_audit(process: &Process, named: AuditPolicy, default: DefaultAudit, sinks: Vec<Sink>) -> Audit {
-    let audit = Audit::new(AuditOptions { named, default }, sinks);
+fn new_audit(process: &Process, policy: AuditPolicy, sinks: Vec<Sink>) -> Audit {
+    let audit = Audit::new(policy, sinks);
     process.metrics.with_registry(|registry| audit.register(registry));
     audit
 }
@@ -316,8 +317,7 @@ fn start_authorizer(
             max_outage: arguments.recheck_limit,
             ..RecheckLimits::default()
         },
-        // Only an audit event needs the reason that a review gives.
-        audit_policy: (!audited.is_empty()).then_some(audited),
+        audit_policy: audited,
         ..AuthorizerOptions::default()
     };
     let authorizer = Authorizer::new(upstream.clone(), options);

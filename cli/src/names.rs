@@ -17,7 +17,7 @@ use std::fmt;
 use tracing::warn;
 use weir_core::GroupResource;
 use weir_core::policy::NamedResource;
-use weir_proxy::{AuditPolicy, StartError};
+use weir_proxy::{NamedResources, StartError};
 use weir_shard_node::{DescribeError, DiscoveryError, StartupRetries, preferred_version};
 use weir_upstream::Upstream;
 
@@ -116,9 +116,9 @@ impl<'a> Resolver<'a> {
     }
 
     /// Resolves `--audit`. A name of the form `plural.group` does not wait for the apiserver.
-    pub(crate) async fn audited(&mut self, names: &[String]) -> Result<AuditPolicy, CliError> {
+    pub(crate) async fn audited(&mut self, names: &[String]) -> Result<NamedResources, CliError> {
         if non_empty(names).any(|name| name == "*") {
-            return Ok(AuditPolicy::All);
+            return Ok(NamedResources::All);
         }
         let mut resources = BTreeSet::new();
         for name in non_empty(names) {
@@ -131,7 +131,7 @@ impl<'a> Resolver<'a> {
                 }
             }
         }
-        Ok(AuditPolicy::Only(resources))
+        Ok(if resources.is_empty() { NamedResources::None } else { NamedResources::Only(resources) })
     }
 
     async fn look_up(&mut self, name: &str, outage: Outage) -> Result<Vec<Match>, UnknownName> {

@@ -12,7 +12,7 @@
 //! | `grants` | the open watches, and when each is reauthorized |
 //! | `local` | the local authorizer, with its indexes of RBAC objects and pods |
 //! | `tasks` | the background work |
-//! | `steps` | the requests to upstream, a local decision, the wait for a reload, a slow review, doubts about open watches, the limits of an earlier allow, tokens after a restart, and user names for logs |
+//! | `steps` | the requests to upstream, a local decision, the wait for a reload, a slow review, doubts about open watches, the limits of an earlier allow, and user names for logs and the audit |
 //!
 //! weir parses a request once, and uses the result for both the review and the mirror, so the read that it
 //! serves is the read that was allowed. It passes a request through if the apiserver might read its path or
@@ -70,7 +70,7 @@ use self::review::limit::{ReviewLimiter, ReviewPermit};
 use self::steps::reloading::ReloadQueue;
 use self::steps::requests::ForbiddenWarning;
 pub(crate) use self::steps::slow_review::SlowReview;
-pub(crate) use self::steps::user_names::{Credential, PermitUser, UserLookup};
+pub(crate) use self::steps::user_names::Credential;
 use self::tasks::cross_check::CrossChecks;
 pub use self::tasks::pod_reader::PodReader;
 pub use self::tasks::rbac_reader::RbacReader;
@@ -84,14 +84,14 @@ pub(crate) struct Permit {
     allowed_at: Instant,
     caller: Caller,
     caller_key: CallerKey,
-    /// The review's reason, if the resource is audited.
+    /// The review's reason, if the audit policy names the resource.
     reason: Option<Arc<str>>,
     /// The identity behind a local decision, or by which a reviewed watch can be decided locally.
     authentication: Option<Arc<Authentication>>,
     /// The attributes behind a local decision.
     read: Option<Attributes>,
     /// In the grace of an outage, the time after which the caller may see no change.
-    horizon: Option<Instant>,
+    changes_allowed_until: Option<Instant>,
 }
 
 /// The reason why a request has no permit. Except for `QueueFull`, the request is passed through.
@@ -129,8 +129,8 @@ pub struct AuthorizerOptions {
     pub decisions: DecisionLimits,
     /// The timing of the reauthorization of watches.
     pub rechecks: RecheckLimits,
-    /// The resources for which the reasons of reviews are kept.
-    pub audit_policy: Option<AuditPolicy>,
+    /// The reads for whose events the authorizer learns the user, and the reason of the review.
+    pub audit_policy: AuditPolicy,
 }
 
 /// Sends access reviews, caches their decisions for a few seconds and tracks watch grants. Clones share the
@@ -146,22 +146,21 @@ pub struct Authorizer {
     limiter: ReviewLimiter,
     /// One queue for each kind of reload.
     reload_queues: Arc<[ReloadQueue; 2]>,
-    /// The resources for which review reasons are kept.
-    audit_policy: Option<AuditPolicy>,
+    audit_policy: Arc<AuditPolicy>,
     grants: Arc<WatchGrants>,
     recheck_metrics: RecheckMetrics,
     forbidden_warning: Arc<ForbiddenWarning>,
 }
 
 impl Permit {
-    /// The review's reason, if the resource is audited and upstream gave one.
+    /// The review's reason, if the audit policy names the resource and upstream gave one.
     pub(crate) fn reason(&self) -> Option<Arc<str>> {
         self.reason.clone()
     }
 
-    /// The time after which a change is not covered by this permit, if there is one.
-    pub(crate) fn horizon(&self) -> Option<Instant> {
-        self.horizon
+    /// The time after which this permit covers no change. Only a permit in the grace of an outage has one.
+    pub(crate) fn changes_allowed_until(&self) -> Option<Instant> {
+        self.changes_allowed_until
     }
 
     /// The user's name, if the decision has needed it.
@@ -183,7 +182,7 @@ impl Authorizer {
             cross_checks: Arc::default(),
             limiter: ReviewLimiter::new(),
             reload_queues: Arc::default(),
-            audit_policy: options.audit_policy,
+            audit_policy: Arc::new(options.audit_policy),
             grants: Arc::new(WatchGrants::new(options.rechecks)),
             recheck_metrics: RecheckMetrics::default(),
             forbidden_warning: Arc::default(),
@@ -260,6 +259,9 @@ impl Authorizer {
         // Acquire the permit before locking the cache entry, so that a reauthorization does not wait behind the
         // review queue.
         let permit = self.acquire_review_permit(key, parts, slow).await?;
+        if self.audit_policy.covers(&info.group_version_resource()) {
+            self.start_user_lookup(caller).await;
+        }
         let (this, caller, info) = (self.clone(), caller.to_stored(), info.clone());
         let review = async move {
             let caller_key = this.decisions.caller_key(&caller);
@@ -283,8 +285,12 @@ impl Authorizer {
             self.decisions.evict(key).await;
             return Err(NoPermit::Unavailable);
         }
-        let horizon = self.horizon(caller_key, &caller, info, verdict.at).await;
-        Ok(Permit { horizon, ..self.reviewed_permit(key, caller, caller_key, info, verdict).await })
+        let changes_allowed_until =
+            Some(self.changes_allowed_until(caller_key, &caller, info, verdict.at).await);
+        Ok(Permit {
+            changes_allowed_until,
+            ..self.reviewed_permit(key, caller, caller_key, info, verdict).await
+        })
     }
 
     /// The permit for a verdict that allows the read.
@@ -305,7 +311,7 @@ impl Authorizer {
             caller_key,
             reason: verdict.reason,
             read: None,
-            horizon: None,
+            changes_allowed_until: None,
         }
     }
 
@@ -319,8 +325,14 @@ impl Authorizer {
     pub(crate) fn watch_grant(&self, permit: &Permit, info: &RequestInfo) -> WatchGrant {
         let Permit { key, allowed_at, caller, .. } = permit;
         let caller_key = permit.caller_key;
-        let mut grant =
-            self.grants.add(*key, *allowed_at, caller_key, caller, info, permit.horizon.is_none());
+        let mut grant = self.grants.add(
+            *key,
+            *allowed_at,
+            caller_key,
+            caller,
+            info,
+            permit.changes_allowed_until.is_none(),
+        );
         // Checked after the grant is registered: a concurrent 401 either is seen here or finds the grant.
         if self.decisions.is_revoked_since(caller_key, *allowed_at) {
             self.record_revoked(usize::from(grant.revoke()), RevocationCause::Denied);
@@ -336,20 +348,6 @@ impl Authorizer {
         }
         self.grants.wake_rechecks();
         grant
-    }
-
-    /// The identity of a permit's holder. `None` if upstream does not identify it. During an outage, returns
-    /// the last known identity, so that a cached decision also serves audited resources.
-    pub(crate) async fn identity(&self, permit: &Permit) -> Option<Arc<Identity>> {
-        let caller_key = permit.caller_key;
-        let last_known = self.identities.last(caller_key).await.and_then(|known| known.identity.clone());
-        tokio::select! {
-            biased;
-            identity = self.lookup_identity(caller_key, &permit.caller) => {
-                identity.or_else(|| last_known.filter(|_| self.upstream.is_suspect()))
-            }
-            () = self.upstream.unresponsive(), if last_known.is_some() => last_known,
-        }
     }
 
     /// Acquires a review limiter permit. A caller with a cached decision needs none while upstream appears to

@@ -273,7 +273,7 @@ impl Proxy {
         context.guard.set_user(permit.user_name().map(User::named));
         let audit = match self.audit_context(context, &permit).await {
             Ok(audit) => audit,
-            Err(admission) => return fall_back(Access::Allowed(&permit), Pass::Audit, admission).await,
+            Err(pass) => return fall_back(Access::Allowed(&permit), pass, Admission::Free).await,
         };
         let outcome = match self.serve(context, &permit).await {
             Ok(Verdict::Respond(response)) => Ok(Outcome::Respond(response)),

@@ -52,8 +52,8 @@ mod shards;
 pub use audit::console::Console;
 pub use audit::file::{FileOptions, LogFile};
 pub use audit::webhook::Webhook;
-pub use audit::{Audit, AuditOptions, DefaultAudit, Sink};
-pub use auth::audit_policy::AuditPolicy;
+pub use audit::{Audit, Sink};
+pub use auth::audit_policy::{AuditPolicy, DefaultAudit, NamedResources};
 pub use auth::grants::{DEFAULT_RECHECK_RATE, RECHECK_INTERVAL};
 pub use auth::{
     Authorizer, AuthorizerOptions, DecisionLimits, PodReader, RbacReader, RecheckLimits, Rechecks,

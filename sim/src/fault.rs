@@ -112,6 +112,18 @@ pub enum Effect {
     SaySynced,
 }
 
+/// How an instance treats SelfSubjectReviews.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum UserLookups {
+    /// They get a response.
+    #[default]
+    Served,
+    /// They wait.
+    Held,
+    /// They get this status code.
+    Refused(u16),
+}
+
 /// The fault rules active on one instance.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Rules {
@@ -124,6 +136,7 @@ pub(crate) struct Rules {
     pub(crate) shown_authorizers: Option<&'static str>,
     /// Whether reviews wait, as for an admission webhook that hangs.
     pub(crate) holds_reviews: bool,
+    pub(crate) user_lookups: UserLookups,
     /// Counts how often the open watches have been made to hang.
     pub(crate) hangs: u64,
     /// Whether bookmarks name the next revision, whose event is still to come.

@@ -46,7 +46,7 @@ pub use catalog::{Catalog, ResourceId, ResourceInfo, Scope};
 pub use churn::{AWKWARD_NAMES, Churn, ChurnHandle, ChurnShape, gauges};
 pub use cluster::{Cluster, ClusterConfig, Record};
 pub use fault::{
-    Effect, Fault, FaultPlan, Frozen, InstanceId, LogDisruption, PlanShape, RequestFilter, Rule,
+    Effect, Fault, FaultPlan, Frozen, InstanceId, LogDisruption, PlanShape, RequestFilter, Rule, UserLookups,
 };
 pub use http::{Handle, Listen};
 pub use instance::InstanceLag;

@@ -14,7 +14,7 @@ use weir_core::Status;
 
 use crate::catalog::ResourceId;
 use crate::cluster::{Cluster, ClusterConfig, Record};
-use crate::fault::{Effect, Fault, Frozen, InstanceId, RequestFilter, Rule};
+use crate::fault::{Effect, Fault, Frozen, InstanceId, RequestFilter, Rule, UserLookups};
 use crate::instance::InstanceLag;
 use crate::json::Node;
 use crate::release::Release;
@@ -369,6 +369,11 @@ impl InstanceHandle {
     /// Makes the instance's reviews wait, or lets them complete.
     pub fn hold_reviews(&self, is_held: bool) {
         self.sim.with(|cluster| cluster.rules(self.id).holds_reviews = is_held);
+    }
+
+    /// Sets how the instance treats SelfSubjectReviews. Access reviews are not affected.
+    pub fn set_user_lookups(&self, lookups: UserLookups) {
+        self.sim.with(|cluster| cluster.rules(self.id).user_lookups = lookups);
     }
 
     /// Makes the instance's open watches hang for ever, while new requests work, as behind a gateway that has

@@ -127,23 +127,11 @@ impl Endpoint {
         self.readiness().is_restarting(Instant::now())
     }
 
-    /// Makes the first probe that finds a new instance running count as the end of a restart.
-    pub(crate) fn expect_start(&self) {
-        lock(&self.readiness).awaits_start = true;
-    }
-
     /// Records the response to `/readyz`, or the lack of one, and returns the new state.
-    pub(crate) fn record_readiness(
-        &self,
-        response: Option<&Response<bytes::Bytes>>,
-        has_timed_out: bool,
-    ) -> Readiness {
+    pub(crate) fn record_readiness(&self, response: Option<&Response<bytes::Bytes>>) -> Readiness {
         let is_responsive = self.has_responded_within(RESPONSE_INTERVAL);
         let mut readiness = lock(&self.readiness);
-        match has_timed_out {
-            true => readiness.record_timeout(is_responsive, Instant::now()),
-            false => readiness.record(response, is_responsive, Instant::now()),
-        }
+        readiness.record(response, is_responsive, Instant::now());
         readiness.state
     }
 

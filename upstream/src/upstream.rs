@@ -244,11 +244,6 @@ impl Upstream {
         self.instances().iter().all(|instance| instance.is_restarting())
     }
 
-    /// When an instance was last seen to be back from a restart, or to have joined.
-    pub fn restarted_at(&self) -> Option<Instant> {
-        self.instances().iter().filter_map(|instance| instance.endpoint.readiness().restarted_at).max()
-    }
-
     /// Like [`Self::is_restarting`], but an instance responds. Unlike silence, that cannot be due to weir's credentials.
     pub(crate) fn is_starting(&self) -> bool {
         let is_starting =

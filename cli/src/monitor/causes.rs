@@ -114,7 +114,7 @@ pub(super) fn explain(pass: Pass, remedies: &Remedies<'_>) -> Explanation {
         ),
         Pass::Audit => avoidable(
             "The read must be audited, and weir could not audit it.",
-            "Look for the error of the audit sink in the log.",
+            "Look for the error of the audit sink in the log, and check that clients may create selfsubjectreviews.",
         ),
         Pass::Refused(refusal) | Pass::ShardedRefused(refusal) | Pass::TableRefused(refusal) => {
             explain_refusal(refusal)

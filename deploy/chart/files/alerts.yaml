@@ -104,13 +104,13 @@ groups:
           summary: A weir process has come close to the size of its container.
           description: "{{ $labels.pod }} was above its memory ceiling within the last 15 minutes, and aborted stalled responses."
       - alert: WeirAuditFailing
-        expr: weir_audit_up{job="weir"} == 0 or rate(weir_audit_lost_total{job="weir", policy!="default"}[5m]) > 0
+        expr: weir_audit_up{job="weir"} == 0
         for: 5m
         labels:
           severity: warning
         annotations:
           summary: An audit sink is failing.
-          description: The sink {{ $labels.sink }} of {{ $labels.pod }} is down or is losing events.
+          description: The sink {{ $labels.sink }} of {{ $labels.pod }} is down, so audited reads are passed through.
       - alert: WeirCertificateReloadFailed
         expr: weir_certificate_files_stale{job="weir"} == 1
         for: 10m

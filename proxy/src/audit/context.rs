@@ -6,12 +6,12 @@ use std::time::SystemTime;
 
 use http::request::Parts;
 use http::{HeaderName, HeaderValue, response};
+use tokio_util::task::task_tracker::TaskTrackerToken;
 use uuid::Uuid;
 use weir_core::Status;
 
-use super::lookups::PendingUser;
-use crate::audit::{Audit, Event, Rule, Stage};
-use crate::auth::{Identity, UserLookup};
+use crate::audit::{Audit, Event, Sink, Stage};
+use crate::auth::Identity;
 use crate::passthrough::PeerAddress;
 use crate::request::ReadRequest;
 
@@ -21,13 +21,10 @@ pub(crate) const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
 /// The audit context of a response. Logs `ResponseComplete` on drop if a response was started.
 #[derive(Debug)]
 pub(crate) struct AuditContext {
-    audit: Audit,
-    rule: Rule,
+    sinks: Arc<[Sink]>,
     event: Box<Event>,
-    /// Set until the response begins, if the user is unknown.
-    lookup: Option<Box<UserLookup>>,
-    /// Set from then on.
-    pending: Option<Arc<PendingUser>>,
+    /// Keeps the writers running at shutdown, until the last event is queued.
+    _writers: Vec<TaskTrackerToken>,
     is_watch: bool,
     has_begun: bool,
 }
@@ -36,7 +33,6 @@ impl AuditContext {
     /// Creates the context without logging anything. `reason` is that of upstream's access review.
     pub(crate) fn new(
         audit: &Audit,
-        rule: Rule,
         parts: &Parts,
         request: &ReadRequest,
         user: Arc<Identity>,
@@ -47,27 +43,18 @@ impl AuditContext {
         let peer = parts.extensions.get::<PeerAddress>().map(|PeerAddress(address)| *address);
         let event = Event::new(parts, &request.info, user, reason, peer, received, id);
         Self {
-            audit: audit.clone(),
-            rule,
+            sinks: audit.sinks.clone(),
             event: Box::new(event),
-            lookup: None,
-            pending: None,
+            _writers: audit.sinks.iter().map(Sink::hold_writer).collect(),
             is_watch: request.is_watch(),
             has_begun: false,
         }
-    }
-
-    /// Takes the user from a lookup that starts with the response.
-    pub(crate) fn with_lookup(mut self, lookup: Box<UserLookup>) -> Self {
-        self.lookup = Some(lookup);
-        self
     }
 
     /// Records the response's status, logs the start of a watch, and sets the audit ID header.
     pub(crate) fn start_response(&mut self, response: &mut response::Parts) {
         self.event.set_response(response.status.as_u16(), response.extensions.get::<Status>());
         self.has_begun = true;
-        self.pending = self.lookup.take().and_then(|lookup| self.audit.0.lookups.start(*lookup));
         if self.is_watch && response.status.is_success() {
             self.log(Stage::ResponseStarted);
         }
@@ -78,10 +65,8 @@ impl AuditContext {
 
     fn log(&mut self, stage: Stage) {
         self.event.set_stage(stage);
-        match &self.pending {
-            Some(pending) => self.audit.0.lookups.enqueue(pending, (*self.event).clone(), self.rule),
-            None => self.audit.0.sinks.enqueue(&self.event, self.rule),
-        }
+        let line = self.event.line();
+        self.sinks.iter().for_each(|sink| sink.enqueue(line.clone()));
     }
 }
 

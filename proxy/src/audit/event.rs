@@ -21,8 +21,6 @@ use crate::auth::Identity;
 /// The maximum logged User-Agent length in characters, and the suffix that marks truncation.
 const MAX_USER_AGENT_CHARS: usize = 1_024;
 const TRUNCATED: &str = "...TRUNCATED";
-/// The size of an event's fields of fixed length, with its annotations.
-const FIXED_BYTES: usize = 1_000;
 
 /// The audit stage of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -34,7 +32,7 @@ pub(crate) enum Stage {
 }
 
 /// An audit event.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Event {
     kind: &'static str,
@@ -47,7 +45,7 @@ pub(crate) struct Event {
     request_uri: String,
     verb: String,
     #[serde(serialize_with = "serialize_user")]
-    pub(super) user: Arc<Identity>,
+    user: Arc<Identity>,
     #[serde(rename = "sourceIPs", skip_serializing_if = "Vec::is_empty")]
     source_ips: Vec<IpAddr>,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -60,7 +58,7 @@ pub(crate) struct Event {
 }
 
 /// The requested object or collection.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct ObjectRef {
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -76,7 +74,7 @@ struct ObjectRef {
 }
 
 /// The response's Status, without details that could contain an object.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize)]
 struct ResponseStatus {
     metadata: BTreeMap<(), ()>,
     #[serde(skip_serializing_if = "str::is_empty")]
@@ -144,12 +142,6 @@ impl Event {
     pub(crate) fn set_stage(&mut self, stage: Stage) {
         self.stage = stage;
         self.stage_timestamp = timestamp(SystemTime::now());
-    }
-
-    /// The estimated size in memory, without the user. The object's name and an error can repeat the URI.
-    pub(super) fn bytes(&self) -> usize {
-        let texts = 3 * self.request_uri.len() + self.audit_id.len() + self.user_agent.len();
-        FIXED_BYTES + texts + size_of_val(self.source_ips.as_slice())
     }
 
     /// Encodes the event as one line of JSON, without a newline.

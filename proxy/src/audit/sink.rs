@@ -1,14 +1,15 @@
-//! The bounded event queue of an audit backend.
+//! The event queue of an audit backend.
 //!
-//! Half of it is reserved for the completion events of responses in flight. While it is half full, its events
-//! are too large or writes fail, new audited requests are passed through. The default audit's events for resources
-//! other than Secrets get only a quarter of it, and are dropped beyond that.
+//! The queue is bounded at admission: while it is full or writes fail, the sink is *down*, and new audited reads are passed
+//! through. It takes every event of the responses that were admitted before, such as the ends of 8,000 watches at once. The
+//! client limits bound those responses, each of which holds its event in memory anyway.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use tokio::sync::mpsc;
@@ -19,33 +20,26 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use tracing::{info, warn};
 use weir_daemon::Retried;
 
-use super::event::Event;
-use super::rule::Rule;
-
-/// The queue's capacity: 10,000 × ~1.5 KB = 15 MB, like kube-apiserver's buffer.
-const QUEUE_CAPACITY: usize = 10_000;
-/// The size of the unwritten events at which the queue counts as half full: 5,000 × ~1.5 KB. A client can make
-/// one event as large as its headers. The client limits bound the events of responses in flight, so none is
-/// dropped for its size.
+/// The size of the unwritten events at which the sink is down: 8,000 × ~1 KB. A client can make one event as large as its
+/// headers.
 const MAX_UNWRITTEN_BYTES: usize = 8 << 20;
 /// The retry delay after a failed write.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// All sinks of a process.
-#[derive(Clone, Debug)]
-pub(super) struct Sinks(pub(super) Arc<[Sink]>);
-
 /// The sending side of an audit queue. Clones share the queue.
 #[derive(Clone, Debug)]
 pub struct Sink {
-    lines: mpsc::Sender<Bytes>,
+    #[expect(clippy::disallowed_types, reason = "the queue is bounded where reads are admitted")]
+    lines: mpsc::UnboundedSender<Bytes>,
     shared: Arc<Shared>,
 }
 
 /// The receiving side of an audit queue.
 #[derive(Debug)]
 pub struct Source {
-    lines: mpsc::Receiver<Bytes>,
+    lines: mpsc::UnboundedReceiver<Bytes>,
+    /// The number of events that the backend has taken.
+    written: u64,
     shared: Arc<Shared>,
 }
 
@@ -58,17 +52,15 @@ struct Shared {
     /// The time from which the write that is under way counts as blocked.
     write_deadline: Mutex<Option<Instant>>,
     counts: Counts,
-    /// The holders of events that are not queued yet.
-    holders: TaskTracker,
+    /// The responses that have an event still to come.
+    open_responses: TaskTracker,
 }
 
-/// The events that a sink has accepted and dropped.
+/// The events that a sink has accepted, and those that it has lost at shutdown.
 #[derive(Debug, Default)]
 pub(super) struct Counts {
     pub(super) events: Counter,
-    pub(super) dropped: Counter,
-    /// Those of [`Rule::DefaultOthers`].
-    pub(super) dropped_by_default: Counter,
+    pub(super) lost: Counter,
 }
 
 /// An audit backend.
@@ -83,27 +75,6 @@ pub(super) trait Writer: Send {
     fn write(&mut self, lines: &[Bytes]) -> impl Future<Output = (usize, Result<(), Self::Error>)> + Send;
 }
 
-impl Sinks {
-    /// Keeps the writers from their last flush until the result is dropped.
-    pub(super) fn hold(&self) -> Vec<TaskTrackerToken> {
-        self.0.iter().map(|sink| sink.shared.holders.token()).collect()
-    }
-
-    /// Queues an event on all sinks, unless its rule leaves out its user.
-    pub(super) fn enqueue(&self, event: &Event, rule: Rule) {
-        if rule.leaves_out(&event.user) {
-            return;
-        }
-        let line = event.line();
-        for sink in self.0.iter() {
-            match rule {
-                Rule::Named | Rule::DefaultSecrets => sink.enqueue(line.clone()),
-                Rule::DefaultOthers => sink.enqueue_if_room(line.clone()),
-            }
-        }
-    }
-}
-
 impl Sink {
     /// Creates a queue. `name` is its `sink` label in metrics.
     pub fn new(name: &'static str) -> (Self, Source) {
@@ -115,7 +86,7 @@ impl Sink {
         name: &'static str,
         max_write_time: Option<Duration>,
     ) -> (Self, Source) {
-        let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
+        let (sender, receiver) = mpsc::unbounded_channel();
         let shared = Arc::new(Shared {
             name,
             is_up: AtomicBool::new(true),
@@ -123,9 +94,9 @@ impl Sink {
             max_write_time,
             write_deadline: Mutex::default(),
             counts: Counts::default(),
-            holders: TaskTracker::new(),
+            open_responses: TaskTracker::new(),
         });
-        (Self { lines: sender, shared: shared.clone() }, Source { lines: receiver, shared })
+        (Self { lines: sender, shared: shared.clone() }, Source { lines: receiver, written: 0, shared })
     }
 
     pub(super) fn name(&self) -> &'static str {
@@ -139,55 +110,49 @@ impl Sink {
     /// Whether new requests can be audited.
     pub(super) fn is_up(&self) -> bool {
         self.shared.is_up.load(Ordering::Relaxed)
-            && self.lines.capacity() > QUEUE_CAPACITY / 2
             && self.shared.unwritten_bytes.load(Ordering::Relaxed) < MAX_UNWRITTEN_BYTES
             && self.shared.write_deadline.lock().is_none_or(|deadline| Instant::now() < deadline)
     }
 
-    /// Queues an event that may be dropped. Such events never fill the queue so far that the sink is down.
-    fn enqueue_if_room(&self, line: Bytes) {
-        let bytes = self.shared.unwritten_bytes.load(Ordering::Relaxed) + line.len();
-        if QUEUE_CAPACITY - self.lines.capacity() < QUEUE_CAPACITY / 4 && bytes < MAX_UNWRITTEN_BYTES / 2 {
-            self.enqueue(line);
-        } else {
-            self.shared.counts.dropped_by_default.inc();
-        }
+    /// Keeps the writer from ending at shutdown until the result is dropped.
+    pub(super) fn hold_writer(&self) -> TaskTrackerToken {
+        self.shared.open_responses.token()
     }
 
     pub(super) fn enqueue(&self, line: Bytes) {
-        let Ok(slot) = self.lines.try_reserve() else {
-            self.shared.counts.dropped.inc();
-            return;
-        };
+        let Counts { events, lost } = &self.shared.counts;
         self.shared.unwritten_bytes.fetch_add(line.len(), Ordering::Relaxed);
-        slot.send(line);
-        self.shared.counts.events.inc();
+        match self.lines.send(line) {
+            Ok(()) => events.inc(),
+            // The writer has ended at shutdown.
+            Err(_) => lost.inc(),
+        };
     }
 }
 
 impl Source {
-    /// Writes events until `stop` is cancelled, then flushes the queue without retries.
+    /// Writes events until `stop` is cancelled and the last open response has ended. From `stop` on, it retries no write.
     pub(super) async fn write_to<W: Writer>(mut self, mut writer: W, stop: CancellationToken) {
+        let open_responses = self.shared.open_responses.clone();
+        open_responses.close();
         let mut lines = Vec::new();
-        while !stop.is_cancelled() {
-            if lines.is_empty() {
-                lines = stop.run_until_cancelled(self.next_batch(W::MAX_BATCH)).await.unwrap_or_default();
-            }
-            if lines.is_empty() {
-                break;
-            }
-            if !self.write_batch(&mut writer, &mut lines).await {
-                stop.run_until_cancelled(tokio::time::sleep(RETRY_INTERVAL)).await;
-            }
-        }
-        self.shared.holders.close();
-        self.shared.holders.wait().await;
         loop {
-            if lines.is_empty() {
-                lines = std::iter::from_fn(|| self.lines.try_recv().ok()).take(W::MAX_BATCH).collect();
+            while lines.is_empty() {
+                let is_open = !self.lines.is_closed();
+                tokio::select! {
+                    batch = self.next_batch(W::MAX_BATCH) => match batch.is_empty() {
+                        true => return,
+                        false => lines = batch,
+                    },
+                    () = stop.cancelled().then(|()| open_responses.wait()), if is_open => self.lines.close(),
+                }
             }
-            if lines.is_empty() || !self.write_batch(&mut writer, &mut lines).await {
-                return;
+            let is_last_attempt = stop.is_cancelled();
+            if !self.write_batch(&mut writer, &mut lines).await {
+                if is_last_attempt {
+                    return;
+                }
+                stop.run_until_cancelled(tokio::time::sleep(RETRY_INTERVAL)).await;
             }
         }
     }
@@ -200,10 +165,11 @@ impl Source {
     }
 
     /// Writes `lines` and removes those that were written. Returns whether all were.
-    async fn write_batch<W: Writer>(&self, writer: &mut W, lines: &mut Vec<Bytes>) -> bool {
+    async fn write_batch<W: Writer>(&mut self, writer: &mut W, lines: &mut Vec<Bytes>) -> bool {
         *self.shared.write_deadline.lock() = self.shared.max_write_time.map(|time| Instant::now() + time);
         let (count, written) = writer.write(lines).await;
         *self.shared.write_deadline.lock() = None;
+        self.written += count as u64;
         let bytes = lines.drain(..count).map(|line| line.len()).sum();
         self.shared.unwritten_bytes.fetch_sub(bytes, Ordering::Relaxed);
         self.update_health(
@@ -229,10 +195,22 @@ impl Source {
     }
 }
 
+/// The writer may also be aborted, when the process has no time left.
+impl Drop for Source {
+    fn drop(&mut self) {
+        let events = self.shared.counts.events.get().saturating_sub(self.written);
+        if events > 0 {
+            self.shared.counts.lost.inc_by(events);
+            warn!(
+                sink = self.shared.name,
+                events, "weir stops with audit events that the sink has not taken"
+            );
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use futures_util::FutureExt;
-
     use super::*;
 
     impl Writer for &mut Vec<Bytes> {
@@ -246,9 +224,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_last_flush_waits_for_events_that_are_held() {
+    async fn the_writer_ends_only_after_the_last_open_response() {
         let (sink, source) = Sink::new("test");
-        let held = Sinks([sink.clone()].into()).hold();
+        let held = sink.hold_writer();
         let stop = CancellationToken::new();
         stop.cancel();
         let mut written: Vec<Bytes> = Vec::new();
@@ -261,46 +239,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_sink_is_down_at_half_capacity_and_drops_events_when_full() {
-        let (sink, mut source) = Sink::new("test");
-        let mut accepted = 0;
-        for number in 0..QUEUE_CAPACITY + 10 {
-            accepted += usize::from(sink.is_up());
-            sink.enqueue(Bytes::from(number.to_string()));
-        }
-        assert_eq!((accepted, sink.counts().dropped.get()), (QUEUE_CAPACITY / 2, 10));
-        assert_eq!(source.next_batch(QUEUE_CAPACITY).await.len(), QUEUE_CAPACITY);
-        assert!(sink.is_up());
-        source.update_health(Err(&std::io::Error::other("full")));
-        assert!(!sink.is_up());
-        source.update_health(Ok(()));
-        assert!(sink.is_up());
-    }
-
-    #[tokio::test]
-    async fn the_sink_is_down_while_its_events_are_too_large_and_drops_none() {
-        let (sink, mut source) = Sink::new("test");
-        let line = Bytes::from(vec![b'x'; 1 << 20]);
-        for _ in 0..9 {
+    async fn a_full_queue_takes_the_sink_down_and_drops_no_event() {
+        const EVENTS: usize = 30_000;
+        let (sink, source) = Sink::new("test");
+        let line = Bytes::from(vec![b'x'; 1 << 10]);
+        let mut admitted = 0;
+        for _ in 0..EVENTS {
+            admitted += usize::from(sink.is_up());
             sink.enqueue(line.clone());
         }
-        assert!(!sink.is_up());
-        let mut lines = source.next_batch(QUEUE_CAPACITY).await;
-        assert_eq!(lines.len(), 9);
-        source.write_batch(&mut FlakyWriter::default(), &mut lines).await;
-        assert!(sink.is_up());
-    }
-
-    #[tokio::test]
-    async fn events_that_may_be_dropped_never_take_the_sink_down() {
-        for (bytes, accepted) in [(1, QUEUE_CAPACITY / 4), (1 << 20, 3)] {
-            let (sink, _source) = Sink::new("test");
-            let line = Bytes::from(vec![b'x'; bytes]);
-            (0..QUEUE_CAPACITY).for_each(|_| sink.enqueue_if_room(line.clone()));
-            let Counts { events, dropped, dropped_by_default } = sink.counts();
-            let counts = [events, dropped, dropped_by_default].map(|counter| counter.get() as usize);
-            assert_eq!((counts, sink.is_up()), ([accepted, 0, QUEUE_CAPACITY - accepted], true));
-        }
+        assert_eq!(admitted, MAX_UNWRITTEN_BYTES / line.len());
+        let mut written: Vec<Bytes> = Vec::new();
+        let stop = CancellationToken::new();
+        stop.cancel();
+        source.write_to(&mut written, stop).await;
+        assert_eq!((written.len(), sink.is_up()), (EVENTS, true));
     }
 
     /// A writer that takes a minute for each event.
@@ -365,6 +318,7 @@ mod tests {
             stop.cancel();
             source.write_to(writer, stop).await;
             assert_eq!(written.lock().iter().map(Vec::len).collect::<Vec<_>>(), expected, "{failures}");
+            assert_eq!(sink.counts().lost.get(), 5 * failures as u64);
         }
         let (sink, source) = Sink::new("test");
         let writer = FlakyWriter { failures: 3, ..FlakyWriter::default() };

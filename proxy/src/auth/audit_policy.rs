@@ -1,4 +1,4 @@
-//! The audit policy: the resources that the operator has named for auditing, and whose review reasons are therefore kept.
+//! The audit policy: the reads that are audited. The authorizer learns their users, and their reasons if they are named.
 //!
 //! There is no policy file. weir records at one level, `Metadata`, so the file would hold only a list of
 //! resources.
@@ -7,40 +7,72 @@ use std::collections::BTreeSet;
 
 use weir_core::{GroupResource, GroupVersionResource};
 
-/// The set of audited resources.
-#[derive(Clone, Debug)]
-pub enum AuditPolicy {
-    /// All resources.
-    All,
+use super::Identity;
+
+/// kube-proxy's user with a certificate, and with kubeadm's service account.
+const KUBE_PROXY_USERS: [&str; 2] = ["system:kube-proxy", "system:serviceaccount:kube-system:kube-proxy"];
+
+/// The reads that are audited. By default there are none.
+#[derive(Clone, Debug, Default)]
+pub struct AuditPolicy {
+    /// The resources of `--audit`, whose events have the reason of a review.
+    pub named: NamedResources,
+    /// The audit of all other resources.
+    pub default: DefaultAudit,
+}
+
+/// The resources that the operator has named.
+#[derive(Clone, Debug, Default)]
+pub enum NamedResources {
+    /// No resource.
+    #[default]
+    None,
     /// Only these resources.
     Only(BTreeSet<GroupResource>),
+    /// All resources.
+    All,
+}
+
+/// The resources that are audited without being named.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum DefaultAudit {
+    /// None.
+    #[default]
+    Off,
+    /// Secrets.
+    Secrets,
+    /// Secrets, and all other resources unless a kubelet or kube-proxy reads them.
+    All,
 }
 
 impl AuditPolicy {
-    /// Parses resource names from the command line. `*` means all.
-    pub fn of(names: &[String]) -> Self {
-        if names.iter().any(|name| name == "*") {
-            return Self::All;
+    /// Whether a resource is named, so that its events need the reason of a review.
+    pub(crate) fn names(&self, resource: &GroupVersionResource) -> bool {
+        match &self.named {
+            NamedResources::None => false,
+            NamedResources::Only(names) => names.contains(&resource.group_resource()),
+            NamedResources::All => true,
         }
-        let names = names.iter().filter(|name| !name.is_empty());
-        Self::Only(names.map(|name| GroupResource::parse(name)).collect())
     }
 
-    /// Whether a resource is audited.
+    /// Whether any resource is named.
+    pub(super) fn names_any(&self) -> bool {
+        !matches!(self.named, NamedResources::None)
+    }
+
+    /// Whether the reads of a resource are audited, for some users at least.
     pub(crate) fn covers(&self, resource: &GroupVersionResource) -> bool {
-        !self.is_empty() && self.covers_group_resource(&resource.group_resource())
+        self.default == DefaultAudit::All || self.covers_all_users(resource)
     }
 
-    /// Whether it names no resource.
-    pub fn is_empty(&self) -> bool {
-        matches!(self, Self::Only(names) if names.is_empty())
+    /// Whether a user's reads of a covered resource get no event. The agents of the nodes send most of a cluster's reads.
+    pub(crate) fn leaves_out(&self, resource: &GroupVersionResource, user: &Identity) -> bool {
+        let is_node_agent = user.is_node() || KUBE_PROXY_USERS.contains(&user.username.as_str());
+        is_node_agent && !self.covers_all_users(resource)
     }
 
-    /// Whether a resource is audited, given without a version.
-    pub fn covers_group_resource(&self, resource: &GroupResource) -> bool {
-        match self {
-            Self::All => true,
-            Self::Only(names) => names.contains(resource),
-        }
+    fn covers_all_users(&self, resource: &GroupVersionResource) -> bool {
+        let is_secrets = resource.group.is_empty() && &*resource.resource == "secrets";
+        (is_secrets && self.default != DefaultAudit::Off) || self.names(resource)
     }
 }

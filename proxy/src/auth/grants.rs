@@ -21,7 +21,6 @@ mod doubts;
 pub(super) mod inputs_version;
 mod local;
 mod metrics;
-mod old_tokens;
 mod queue;
 mod state;
 #[cfg(test)]
@@ -103,8 +102,6 @@ pub(super) enum Step {
     Identify(CallerKey, Caller),
     /// Authenticate this caller again, which confirms all its local grants.
     Authenticate(CallerKey, Caller),
-    /// Authenticate this token, since an apiserver has restarted. It is not handed out again until that is reported.
-    CheckToken(CallerKey, Caller),
     /// Nothing is due until this time.
     Wait(Instant),
     /// Nothing is scheduled.
@@ -159,7 +156,8 @@ impl WatchGrants {
     }
 
     /// Registers a grant for a review that upstream allowed at `allowed_at`. Call [`Self::wake_rechecks`] afterwards,
-    /// unless it has become local. A watch with a horizon never `counts_as_allow`.
+    /// unless it has become local. A watch that opens in the grace never `counts_as_allow`, and neither do
+    /// the watches that it joins from then on.
     pub(super) fn add(
         self: &Arc<Self>,
         key: DecisionKey,
@@ -176,10 +174,12 @@ impl WatchGrants {
         state.watches += 1;
         if counts_as_allow {
             state.closed.0.pop(&key);
+        } else if state.reviews.get(&key).is_some_and(SharedReview::is_allow) {
+            state.closed.0.put(key, Instant::now());
         }
         if let Some(shared) = state.reviews.get_mut(&key) {
             shared.watches.insert(id, sender);
-            shared.counts_as_allow |= counts_as_allow;
+            shared.counts_as_allow = counts_as_allow;
             shared.allowed_at = shared.allowed_at.max(allowed_at);
             shared.denied_since.take_if(|since| *since < allowed_at);
         } else {
@@ -246,6 +246,7 @@ impl WatchGrants {
         let cause = match outcome {
             ReviewOutcome::Allowed => {
                 shared.allowed_at = now;
+                shared.counts_as_allow = true;
                 shared.denied_since = None;
                 shared.is_affected_by_change &= shared.due.has_urgent_repeat();
                 None

@@ -23,11 +23,11 @@ const MAX_BYTES: u64 = 100 << 20;
 /// The estimated overhead of an entry, and of each text in it.
 const ENTRY_BYTES: usize = 1_000;
 const TEXT_BYTES: usize = 40;
-/// The age up to which an identity is used where it does not decide access.
+/// The age up to which an identity is used where it does not decide access, other than by the audit.
 pub(super) const IDENTITY_TTL: Duration = Duration::from_secs(60);
-/// How long an identity is kept for an upstream outage: its longest lifetime plus a decision's default grace
-/// period.
-const OUTAGE_TTL: Duration = bound_token::MAX_LIFETIME.saturating_add(Duration::from_secs(300));
+/// How long an identity is kept after its last use. It outlasts the time between two reviews of an open watch and the grace of an
+/// outage after that, so that the user of every allow is known.
+const IDLE_TTL: Duration = Duration::from_secs(900);
 /// How long a lookup that its callers have abandoned can still be shared.
 const SHARING_TTL: Duration = Duration::from_secs(1);
 const POD_UID: &str = "authentication.kubernetes.io/pod-uid";
@@ -123,6 +123,13 @@ impl Authentication {
         bytes.try_into().unwrap_or(u32::MAX)
     }
 
+    /// Whether upstream should be asked again, even though no decision rests on the response. A user's groups can change, and a
+    /// refusal can end.
+    pub(super) fn is_outdated(&self) -> bool {
+        self.sent_at.elapsed()
+            >= if self.identity.is_some() { bound_token::MAX_LIFETIME } else { IDENTITY_TTL }
+    }
+
     /// The authentication of a certificate that weir has just verified.
     pub(super) fn of_certificate(identity: Arc<Identity>, now: Instant) -> Arc<Self> {
         Arc::new(Self { identity: Some(identity), sent_at: now, bound: None })
@@ -144,12 +151,14 @@ impl Authentication {
 impl IdentityCache {
     /// Creates an empty cache.
     pub(super) fn new() -> Self {
-        let cache = |lifetime| {
-            let builder =
-                Cache::builder().weigher(|_: &CallerKey, known: &Arc<Authentication>| known.bytes());
-            builder.max_capacity(MAX_BYTES).time_to_live(lifetime).build()
+        let builder = || {
+            let weigh = |_: &CallerKey, known: &Arc<Authentication>| known.bytes();
+            Cache::builder().weigher(weigh).max_capacity(MAX_BYTES)
         };
-        Self { known: cache(OUTAGE_TTL), in_flight: cache(SHARING_TTL) }
+        Self {
+            known: builder().time_to_idle(IDLE_TTL).build(),
+            in_flight: builder().time_to_live(SHARING_TTL).build(),
+        }
     }
 
     /// Upstream's last response about a caller, of any age.
@@ -170,7 +179,7 @@ impl IdentityCache {
     #[cfg(test)]
     pub(super) async fn expire(&self, caller: CallerKey) {
         let known = self.last(caller).await.unwrap();
-        let sent_at = known.sent_at - IDENTITY_TTL;
+        let sent_at = known.sent_at - bound_token::MAX_LIFETIME;
         self.known
             .insert(
                 caller,

@@ -25,8 +25,13 @@
 //! | Credential | Authenticated by | Valid for |
 //! |---|---|---|
 //! | client certificate | weir | until a certificate of its chain expires or its CA is removed |
-//! | pod-bound token | a `SelfSubjectReview` | 10 minutes, until it expires, or until its check after a restart of an apiserver, while fresh copies of the pods and service accounts show its pod and service account unchanged and not terminating; otherwise like any other token |
+//! | pod-bound token | a `SelfSubjectReview` | 10 minutes, until it expires, or until weir makes a new connection, while fresh copies of the pods and service accounts show its pod and service account unchanged and not terminating; otherwise like any other token |
 //! | any other token | a `SelfSubjectReview` | 5 s for a new request, and `--recheck-interval` for an open watch |
+//!
+//! An apiserver that restarts may have lost a signing key. Behind one address weir cannot see a restart, so a new connection
+//! stands in for it: that of the RBAC reader once it has listed, or that to an instance which is ready again. Any other list
+//! of the reader counts too, since a gateway keeps the connection. Until then nothing changes, so the grace of an outage holds.
+//! Afterwards a token is authenticated at its next request, which would have cost the apiserver as much without weir.
 //!
 //! If any review of a token gets 401, weir forgets that the token was authenticated.
 
@@ -286,14 +291,14 @@ impl LocalAuthorizer {
     ) -> bool {
         let token = authentication.bound.as_ref().filter(|token| now < token.expires_at);
         let Some(token) = token.filter(|_| !self.chain().is_none()) else { return false };
-        let (accounts_age, has_account) = {
+        let (accounts_age, is_upheld) = {
             let inputs = self.inputs.read();
-            (inputs.accounts_age(now), inputs.has_account(&token.account, &token.account_uid))
+            (inputs.accounts_age(now), inputs.upholds(token, authentication.sent_at))
         };
         let Some(accounts_age) = accounts_age else { return false };
         let pods_age = self.pods.read().freshness.age(now);
         let has_pod = self.read_pods(|pods| pods.has(&token.pod, &token.pod_uid)) == Some(true);
-        has_account && has_pod && accounts_age.max(pods_age) < limit
+        is_upheld && has_pod && accounts_age.max(pods_age) < limit
     }
 
     /// The state of the four RBAC resources together.

@@ -5,6 +5,5 @@ mod grace;
 mod local_reads;
 pub(super) mod reloading;
 pub(super) mod requests;
-mod restarts;
 pub(super) mod slow_review;
 pub(super) mod user_names;

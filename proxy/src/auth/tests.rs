@@ -20,6 +20,7 @@ use weir_core::query::Query;
 use weir_daemon::Lifecycle;
 use weir_upstream::{Origin, UpstreamOptions};
 
+use super::audit_policy::DefaultAudit;
 use super::grants::{RbacChange, Subject};
 use super::identity::bound_token;
 use super::local::Input;
@@ -66,7 +67,7 @@ impl Apiserver {
             upstream_authorizers,
             decisions: DecisionLimits { allowed: Duration::ZERO, ..DecisionLimits::default() },
             rechecks: RecheckLimits { interval: Duration::ZERO, ..RecheckLimits::default() },
-            audit_policy: None,
+            audit_policy: AuditPolicy { default: DefaultAudit::All, ..AuditPolicy::default() },
         };
         (server, Authorizer::new(upstream, options))
     }
@@ -155,12 +156,11 @@ async fn a_cached_decision_and_identity_are_used_when_the_apiserver_hangs() {
     let lifecycle = Lifecycle::new();
     let (server, authorizer) = Apiserver::start(&lifecycle, UpstreamAuthorizers::None).await;
     let permit = authorize(&authorizer).await.unwrap();
-    authorizer.identity(&permit).await.unwrap();
+    authorizer.user_of(&permit, Duration::MAX).await.unwrap();
     authorizer.identities.expire(authorizer.decisions.caller_key(&permit.caller)).await;
     server.script.send_replace(Script::Hang);
-    let (cached, identity) = tokio::join!(authorize(&authorizer), authorizer.identity(&permit));
-    cached.unwrap();
-    assert_eq!(identity.unwrap().username, "bob");
+    let cached = authorize(&authorizer).await.unwrap();
+    assert_eq!(authorizer.user_of(&cached, Duration::MAX).await.unwrap().username, "bob");
     assert_eq!(authorizer.decision_metrics.get(DecisionSource::Grace), 1);
     assert_eq!(*server.reviews.borrow(), 4, "both reviews were given up before their first timeout");
 }

@@ -38,7 +38,9 @@ pub(crate) enum Rejection {
     ShardedReviewFailed,
     #[error("shardSelector needs an access review that allows the caller")]
     ShardedWithoutPermit,
-    #[error("shardSelector needs weir's audit log, which cannot record this request now")]
+    #[error(
+        "shardSelector needs weir's audit log, but its sink is down or no SelfSubjectReview has named the caller"
+    )]
     ShardedWithoutAudit,
 }
 

@@ -15,7 +15,6 @@ use tokio::time::{Instant, timeout};
 use super::outcome::Outcome;
 use super::verdict::Verdict;
 use super::{Proxy, RequestContext};
-use crate::audit::Rule;
 use crate::flow_control::{RequestGuard, identity_of};
 use crate::hub::activity::Activity;
 use crate::mirror::Mirror;
@@ -48,7 +47,7 @@ impl Proxy {
         let state = self.mirrors.state(&choice.id)?.borrow().clone();
         let MirrorState::Ready(mirror) = state else { return None };
         let is_busy = mirror.fanout().activity() == Activity::Busy;
-        (is_busy && self.audit.rule(&request.resource) != Some(Rule::Named)).then_some(mirror)
+        (is_busy && !self.audit.policy().names(&request.resource)).then_some(mirror)
     }
 
     async fn serve_shared(&self, parts: &Parts, request: &ReadRequest) -> Option<Outcome> {

@@ -1,17 +1,15 @@
 //! Serves an authorized read from a ready mirror, and builds its response.
 
 mod direct;
+mod grace;
 mod lists;
 mod memory;
 mod watches;
 
-use std::future::ready;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use futures_util::StreamExt;
 use http::{HeaderValue, Response};
-use tokio::time::Instant;
 use weir_core::mirror::Health;
 use weir_core::options::{Freshness, GetIntent, ListOptions, PathForm, WatchListGate, request_timeout};
 use weir_core::{ObjectKey, Status};
@@ -55,7 +53,7 @@ impl MirrorRead<'_> {
     /// Serves the read within its `timeout`. An error from the mirror becomes a response.
     pub(super) async fn serve(&self) -> Result<Verdict, Status> {
         let RequestContext { parts, request, .. } = self.context;
-        if self.is_beyond_horizon() {
+        if self.has_uncovered_change() {
             return Ok(Verdict::free(Pass::OldAllow));
         }
         let verdict = if request.is_watch() {
@@ -66,29 +64,12 @@ impl MirrorRead<'_> {
             verdict.unwrap_or_else(|_| Ok(Verdict::Respond(Box::new(status::deadline_exceeded()))))
         };
         // The read may have waited for a change.
-        if matches!(verdict, Ok(Verdict::Respond(_))) && self.is_beyond_horizon() {
+        if matches!(verdict, Ok(Verdict::Respond(_))) && self.has_uncovered_change() {
             return Ok(Verdict::free(Pass::OldAllow));
         }
         verdict.or_else(|error| {
             Ok(Verdict::Respond(Box::new(with_warnings(&self.mirror, status::error_response(parts, &error)))))
         })
-    }
-
-    /// Whether the mirror may have a change that the permit does not cover.
-    fn is_beyond_horizon(&self) -> bool {
-        self.permit.horizon().is_some_and(|horizon| self.mirror.fanout().has_advanced_since(horizon))
-    }
-
-    /// Ends a watch in place of its first chunk from beyond the permit's horizon. Its client is then authorized anew.
-    fn end_at_horizon(&self, body: ProxyBody) -> ProxyBody {
-        match (self.permit.horizon().filter(|_| self.context.request.is_watch()), body) {
-            (Some(horizon), ProxyBody::Stream(chunks, guards)) => {
-                let fanout = self.mirror.fanout().clone();
-                let chunks = chunks.take_while(move |_| ready(!fanout.has_advanced_since(horizon)));
-                ProxyBody::Stream(Box::pin(chunks), guards)
-            }
-            (_, body) => body,
-        }
     }
 
     /// A store responds alike if it is empty and if its node has fallen silent during the read.
@@ -129,10 +110,6 @@ impl MirrorRead<'_> {
         let mut options = ListOptions::decode(&self.context.request.query)?;
         options.validate(WatchListGate::On)?;
         let scope = resolve_scope(&self.mirror, &options, namespace, name)?;
-        // Some shards can advance while another holds back the frontier, by which the horizon is judged.
-        if scope.interest.shard.is_some() && self.permit.horizon().is_some_and(|at| at < Instant::now()) {
-            return Ok(Verdict::free(Pass::OldAllow));
-        }
         let read = async {
             if options.is_watch(path) {
                 self.watch(&scope, &options).await
@@ -187,7 +164,7 @@ impl MirrorRead<'_> {
         shard: Option<&str>,
         proof: Option<Proof>,
     ) -> Box<Response<ProxyBody>> {
-        let mut body = self.end_at_horizon(body).with_guards(|| self.body_guards());
+        let mut body = body.with_guards(|| self.body_guards());
         if is_compressed && self.context.request.is_watch() {
             // Outside the guards, so that a watch whose grant is revoked still ends with a trailer.
             body = gzip::member(body);

@@ -355,6 +355,13 @@ impl Fanout {
         readable > published || self.activity.last() > Some(time)
     }
 
+    /// Whether an open interest has been given events beyond the revision that all shards have reached.
+    pub(crate) fn is_ahead_of_frontier(&self, interest: &Interest) -> bool {
+        let state = self.state.lock();
+        let released = state.hubs.get(interest).and_then(|cell| state.merges.frontier_of(cell.id));
+        released > Some(state.merges.frontier())
+    }
+
     /// Whether the mirror is busy or quiet.
     pub(crate) fn activity(&self) -> Activity {
         self.activity.activity()

@@ -163,10 +163,7 @@ impl AuthorizedRequest {
 
     async fn resource(self, target: Target) -> Reply {
         if reviews::is_review(&target) {
-            while self.sim.lock_cluster(|cluster| cluster.rules(self.id).holds_reviews) {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-            return reviews::serve(&self, &target);
+            return reviews::serve(&self, &target).await;
         }
         let found = self.sim.lock_cluster(|cluster| {
             let catalog = cluster.catalog();

@@ -1,5 +1,7 @@
 //! SelfSubjectReview, SelfSubjectAccessReview and SubjectAccessReview. They are POST-only and never stored.
 
+use std::time::Duration;
+
 use http::Method;
 use weir_core::Status;
 
@@ -8,6 +10,7 @@ use super::request::AuthorizedRequest;
 use super::response::Reply;
 use super::route::Target;
 use crate::errors;
+use crate::fault::UserLookups;
 use crate::json::{Node, object};
 use crate::users::{Attributes, ResourceAttributes, User};
 
@@ -21,8 +24,22 @@ pub(super) fn is_review(target: &Target) -> bool {
     )
 }
 
-/// Serves a review.
-pub(super) fn serve(request: &AuthorizedRequest, target: &Target) -> Reply {
+/// Serves a review, once no fault holds it.
+pub(super) async fn serve(request: &AuthorizedRequest, target: &Target) -> Reply {
+    let is_lookup = &*target.gvr.resource == "selfsubjectreviews";
+    loop {
+        let (is_held, lookups) = request.sim.lock_cluster(|cluster| {
+            let rules = cluster.rules(request.id);
+            (rules.holds_reviews, if is_lookup { rules.user_lookups } else { UserLookups::Served })
+        });
+        match lookups {
+            UserLookups::Refused(code) => {
+                return Reply::Failure(Status::new(code, "Refused", "no user is named"));
+            }
+            UserLookups::Served if !is_held => break,
+            UserLookups::Served | UserLookups::Held => tokio::time::sleep(Duration::from_millis(10)).await,
+        }
+    }
     if request.parts.method != Method::POST || target.name.is_some() || target.namespace.is_some() {
         return Reply::Failure(errors::method_not_allowed());
     }

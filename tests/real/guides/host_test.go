@@ -90,7 +90,7 @@ func followAudit(t *testing.T, r *reader) {
 func followRunningForOthers(t *testing.T, r *reader) {
 	t.Cleanup(func() {
 		r.sh(`kubectl --namespace kube-system delete serviceaccount weir
-			weir rbac --built-in --local-authorization --service-account a:a --proxy-service-account a:a | kubectl delete -f -`)
+			weir rbac --built-in --local-authorization --service-account kube-system:weir --proxy-service-account kube-system:weir | kubectl delete -f -`)
 	})
 	r.run(inFront, "weir rbac")
 	r.run(inFront, "create token")

@@ -7,6 +7,7 @@ use weir_proxy::{Pass, UpstreamAuthorizers};
 use weir_sim::User;
 
 use crate::client::Client;
+use crate::nodes::restarts::feed_node;
 use crate::silent_watches::{bind_bob, unbind_bob};
 use crate::stream::{Event, WatchStream};
 use crate::world::{BOB, Settings, Topology, World, define_rbac};
@@ -114,7 +115,7 @@ async fn an_outage_shows_a_revoked_token_nothing_that_was_written_since() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_open_watch_goes_on_at_a_proxy_that_is_cut_off_and_can_be_renewed() {
+async fn an_open_watch_goes_on_at_a_proxy_that_is_cut_off() {
     let world = start_with_direct_nodes(UpstreamAuthorizers::None).await;
     let bob = world.client.with_token(BOB);
     bob.get(LIST).await.assert_mirrored();
@@ -125,39 +126,100 @@ async fn an_open_watch_goes_on_at_a_proxy_that_is_cut_off_and_can_be_renewed() {
         let written = world.create("team-0", name);
         assert_eq!(open.change().await.version.rv, written);
         assert!(bob.get(LIST).await.assert_mirrored().text().contains(name), "its watch has shown as much");
-        drop(open);
-        wait(5).await;
-        open = watch(&world, &bob).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watch_that_opens_after_its_horizon_ends_before_the_next_change_and_is_no_allow() {
-    let world = start_with_direct_nodes(UpstreamAuthorizers::None).await;
-    let bob = world.client.with_token(BOB);
-    drop(watch(&world, &bob).await);
-    cut_off(&world);
-    wait(20).await;
-    let mut late = watch(&world, &bob).await;
-    create(&world, "late").await;
-    assert_eq!(late.next().await, Event::End);
-    assert!(is_refused(&world, &bob, &watch_path(&world)).await);
+async fn a_revoked_client_cannot_renew_its_way_through_the_grace() {
+    for authorizers in [UpstreamAuthorizers::None, UpstreamAuthorizers::Rbac] {
+        for closes_first in [true, false] {
+            let world = start_with_direct_nodes(authorizers).await;
+            let bob = world.client.with_token(BOB);
+            let mut open = watch(&world, &bob).await;
+            cut_off(&world);
+            unbind_bob(&world.sim);
+            for _ in 0..6 {
+                wait(8).await;
+                let previous = (!closes_first).then_some(open);
+                open = watch(&world, &bob).await;
+                drop(previous);
+            }
+            create(&world, "late").await;
+            assert_eq!(open.next().await, Event::End, "{authorizers:?} {closes_first}");
+            assert!(is_refused(&world, &bob, &watch_path(&world)).await, "{authorizers:?} {closes_first}");
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_shard_is_read_in_an_outage_only_before_the_horizon() {
+async fn a_watch_from_the_grace_goes_on_after_the_outage_if_its_caller_is_still_allowed() {
+    for authorizers in [UpstreamAuthorizers::None, UpstreamAuthorizers::Rbac] {
+        let world = start_with_direct_nodes(authorizers).await;
+        let clients = [world.client.clone(), world.client.with_token(BOB)];
+        for client in &clients {
+            drop(watch(&world, client).await);
+        }
+        cut_off(&world);
+        wait(30).await;
+        let mut allowed = watch(&world, &clients[0]).await;
+        let mut revoked = watch(&world, &clients[1]).await;
+        world.sim.with_users(|users| users.revoke(BOB));
+        // The mirror has the change before the proxy can send a review.
+        let written = world.create("team-0", "first");
+        wait(2).await;
+        world.heal(0);
+        world.heal(1);
+        assert_eq!(allowed.change().await.version.rv, written, "{authorizers:?}");
+        assert_eq!(revoked.next().await, Event::End, "{authorizers:?}");
+
+        cut_off(&world);
+        wait(60).await;
+        let written = world.create("team-0", "second");
+        assert_eq!(allowed.change().await.version.rv, written, "it is an open watch like any other");
+    }
+}
+
+/// The selector of the first half of all uids.
+const HALF: &str = "shardSelector=shardRange(object.metadata.uid,%270x0%27,%270x8000000000000000%27)";
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_of_a_shard_is_renewed_through_an_outage() {
     let world = start_with_direct_nodes(UpstreamAuthorizers::None).await;
     let bob = world.client.with_token(BOB);
-    let half = "shardSelector=shardRange(object.metadata.uid,%270x0%27,%270x8000000000000000%27)";
-    let path = format!("{}&{half}", watch_path(&world));
-    let open = bob.watch(&path).await.assert_mirrored();
+    let path = format!("{}&{HALF}&allowWatchBookmarks=true", watch_path(&world));
+    let mut open = bob.watch(&path).await.assert_mirrored();
     stop_apiservers(&world);
+    for _ in 0..3 {
+        wait(20).await;
+        drop(open);
+        open = bob.watch(&path).await.assert_mirrored();
+    }
     wait(60).await;
-    drop(open);
-    wait(1).await;
+    assert!(matches!(open.next().await, Event::Bookmark { .. }));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shard_shows_nothing_new_while_another_holds_back_the_mirror() {
+    let world = start_with_direct_nodes(UpstreamAuthorizers::None).await;
+    let bob = world.client.with_token(BOB);
+    let list = format!("{LIST}&{HALF}");
+    let path = format!("{}&{HALF}", watch_path(&world));
+    let mut allowed = world.client.watch(&path).await.assert_mirrored();
     drop(bob.watch(&path).await.assert_mirrored());
+    bob.get(&list).await.assert_mirrored();
+    cut_off(&world);
     wait(20).await;
-    assert_eq!(bob.open(&path).await.code, 429);
+    let mut late = bob.watch(&path).await.assert_mirrored();
+    let feed = feed_node(&world, &world.collection("configmaps"));
+    let other_shard =
+        [2, 3].map(|shard| world.fleet().of_shard(shard)).into_iter().find(|nodes| !nodes.contains(&feed));
+    let _hangs: Vec<_> = other_shard.unwrap().into_iter().map(|node| world.fleet().hang(node)).collect();
+    for number in 0..20 {
+        world.create("team-0", &format!("late-{number}"));
+    }
+    allowed.change().await;
+    assert!(!bob.get(&list).await.text().contains("late-"));
+    assert_eq!(late.next().await, Event::End);
 }
 
 #[tokio::test(start_paused = true)]
@@ -172,7 +234,7 @@ async fn a_watch_with_a_review_of_four_minutes_ago_is_renewed_through_an_outage(
         assert_eq!(world.reviews_since(mark), 0, "{topology:?}");
         create(&world, "last").await;
         stop_apiservers(&world);
-        // A client that backs off comes after its horizon.
+        // A client that backs off comes over 15 s after its last allow.
         for pause in [0, 1, 30] {
             wait(5).await;
             drop(open);

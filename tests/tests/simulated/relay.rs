@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 use weir_daemon::{Lifecycle, Stream};
 
@@ -17,6 +17,7 @@ use crate::network::{connect, listen};
 pub(crate) struct Relays {
     link: watch::Sender<Link>,
     is_refusing: Arc<AtomicBool>,
+    closed: Arc<Notify>,
     lifecycle: Lifecycle,
 }
 
@@ -29,7 +30,12 @@ enum Link {
 
 impl Relays {
     pub(crate) fn new(lifecycle: Lifecycle) -> Self {
-        Self { link: watch::Sender::new(Link::Open), is_refusing: Arc::default(), lifecycle }
+        Self {
+            link: watch::Sender::new(Link::Open),
+            is_refusing: Arc::default(),
+            closed: Arc::default(),
+            lifecycle,
+        }
     }
 
     /// Starts a relay to `server` and returns its address.
@@ -38,6 +44,7 @@ impl Relays {
         let address = listener.local_address();
         let (link, lifecycle) = (self.link.subscribe(), self.lifecycle.clone());
         let is_refusing = self.is_refusing.clone();
+        let closed = self.closed.clone();
         self.lifecycle.spawn_until_shutdown("relay", async move {
             loop {
                 let (near, _) = listener.accept().await;
@@ -47,7 +54,15 @@ impl Relays {
                 let Ok(far) = connect(server).await else { continue };
                 let (near, far) = (split(near), split(far));
                 for (from, to) in [(near.0, far.1), (far.0, near.1)] {
-                    lifecycle.spawn_until_shutdown("relayed bytes", carry(from, to, link.clone()));
+                    let closed = closed.clone().notified_owned();
+                    let carried = carry(from, to, link.clone());
+                    lifecycle.spawn_until_shutdown("relayed bytes", async move {
+                        tokio::select! {
+                            biased;
+                            () = closed => {}
+                            () = carried => {}
+                        }
+                    });
                 }
             }
         });
@@ -57,6 +72,11 @@ impl Relays {
     /// Stops forwarding.
     pub(crate) fn cut(&self) {
         self.link.send_replace(Link::Cut);
+    }
+
+    /// Closes the open connections.
+    pub(crate) fn close_connections(&self) {
+        self.closed.notify_waiters();
     }
 
     /// Closes each new connection at once, or stops doing so. Open connections go on.

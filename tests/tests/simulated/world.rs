@@ -34,7 +34,9 @@ use weir_proxy::{
     Server as ProxyServer, ServerOptions, UpstreamAuthorizers, WRITE_TIMEOUT,
 };
 use weir_shard_node::TickNamespace;
-use weir_sim::{Churn, ChurnShape, ClusterConfig, PolicyRule, RequestLine, Sim, SimConfig, User};
+use weir_sim::{
+    Churn, ChurnShape, ClusterConfig, PolicyRule, RequestLine, Sim, SimConfig, User, UserLookups,
+};
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
 
 pub(crate) use self::cluster::define_rbac;
@@ -287,7 +289,7 @@ impl Settings {
             decisions,
             upstream_authorizers: self.authorizers,
             rechecks: self.recheck_limits,
-            audit_policy: Some(audited),
+            audit_policy: audited,
         };
         let authorizer = Authorizer::new(upstream.clone(), options);
         spawn_authorization(&authorizer, self.recheck_qps, &upstream, mirrors, lifecycle);
@@ -494,6 +496,16 @@ impl World {
     /// Silently drops all traffic between weir and an instance.
     pub(crate) fn cut(&self, instance: usize) {
         self.relays[instance].cut();
+    }
+
+    /// Closes weir's connections to an instance.
+    pub(crate) fn close_connections(&self, instance: usize) {
+        self.relays[instance].close_connections();
+    }
+
+    /// Sets how both instances treat SelfSubjectReviews.
+    pub(crate) fn set_user_lookups(&self, lookups: UserLookups) {
+        (0..2).for_each(|instance| self.sim.instance(instance).set_user_lookups(lookups));
     }
 
     /// Makes a firewall refuse weir's new connections to both instances, or lifts it.

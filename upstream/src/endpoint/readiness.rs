@@ -35,10 +35,6 @@ pub(crate) struct ReadinessRecord {
     down_at: Option<Instant>,
     /// Since when every response has been that of an apiserver which starts or stops.
     starting_since: Option<Instant>,
-    /// Whether the instance is new, or was down or starting at the last probe.
-    pub(super) awaits_start: bool,
-    /// When a probe last found that a start had ended.
-    pub(crate) restarted_at: Option<Instant>,
 }
 
 impl Readiness {
@@ -78,18 +74,6 @@ impl ReadinessRecord {
         let is_starting = response
             .is_some_and(|response| response.status() == StatusCode::FORBIDDEN || shows_restart(response));
         self.starting_since = is_starting.then(|| self.starting_since.unwrap_or(now));
-        let is_away = response.is_none() || self.is_starting(now);
-        if std::mem::replace(&mut self.awaits_start, is_away) && !is_away {
-            self.restarted_at = Some(now);
-        }
-    }
-
-    /// Records a probe that has timed out on an open connection. One alone shows a slow apiserver or lost packets, and no
-    /// restart.
-    pub(crate) fn record_timeout(&mut self, is_responsive: bool, now: Instant) {
-        let awaits_start = self.awaits_start || self.down_at.is_some();
-        self.record(None, is_responsive, now);
-        self.awaits_start = awaits_start;
     }
 
     /// Whether the apiserver responds, but is starting or stopping.
@@ -167,40 +151,6 @@ mod tests {
                 (is_restarting, is_starting),
                 "{second}"
             );
-        }
-    }
-
-    #[test]
-    fn a_restart_is_recorded_once_it_has_ended() {
-        let start = Instant::now();
-        let at = |second| start + Duration::from_secs(second);
-        let mut record = ReadinessRecord::default();
-        for (second, status, restarted_at) in [
-            (0, Some(200), None),
-            (3, Some(429), None),
-            (6, None, None),
-            (9, Some(403), None),
-            (12, Some(200), Some(12)),
-            (15, Some(200), Some(12)),
-            (18, Some(503), Some(12)),
-            (21, Some(200), Some(21)),
-        ] {
-            let response =
-                status.map(|code: u16| Response::builder().status(code).body(Bytes::new()).unwrap());
-            record.record(response.as_ref(), false, at(second));
-            assert_eq!(record.restarted_at, restarted_at.map(at), "{second}");
-        }
-    }
-
-    #[test]
-    fn it_takes_two_timeouts_in_a_row_to_count_as_a_restart() {
-        let now = Instant::now();
-        let mut record = ReadinessRecord::default();
-        for (timeouts, restarted_at) in [(1, None), (1, None), (2, Some(now))] {
-            (0..timeouts).for_each(|_| record.record_timeout(false, now));
-            assert_eq!(record.state, Readiness::NotReady);
-            record.record(Some(&Response::default()), true, now);
-            assert_eq!(record.restarted_at, restarted_at);
         }
     }
 

@@ -83,9 +83,6 @@ pub(crate) async fn monitor(upstream: Upstream, events: broadcast::Sender<Instan
 
 impl Monitor<'_> {
     async fn follow(&self, instance: &Arc<Instance>, is_new: bool) {
-        if is_new {
-            instance.endpoint.expect_start();
-        }
         let mut connection = if is_new { None } else { instance.connect(Role::Feed).await.ok() };
         loop {
             if let Some(connection) = connection {
@@ -109,13 +106,12 @@ impl Monitor<'_> {
     async fn probe_until_lost(&self, connection: &Connection) {
         let mut checks = aligned_interval(CHECK_INTERVAL);
         loop {
-            let asked_at = Instant::now();
             let response = ask_readyz(connection).await;
             // With HTTP/1.1 the handle reconnects by itself, so only a request can tell.
             if response.is_none() && (connection.is_closed() || connection.protocol() == Protocol::Http1) {
                 return;
             }
-            let state = record(connection.instance(), response.as_ref(), asked_at);
+            let state = record(connection.instance(), response.as_ref());
             let next_probe = Instant::now() + PROBE_INTERVAL;
             while checks.tick().await < next_probe {
                 if connection.is_closed() {
@@ -133,9 +129,8 @@ impl Monitor<'_> {
         let mut denials = 0;
         loop {
             let connection = instance.connect(Role::Feed).await.ok();
-            let asked_at = Instant::now();
             let response = OptionFuture::from(connection.as_ref().map(ask_readyz)).await.flatten();
-            record(instance, response.as_ref(), asked_at);
+            record(instance, response.as_ref());
             if let Some((connection, response)) = connection.zip(response) {
                 let is_denied = matches!(response.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
                 denials += u32::from(is_denied);
@@ -150,10 +145,9 @@ impl Monitor<'_> {
 }
 
 /// Records the result of a probe, and logs a change.
-fn record(instance: &Instance, response: Option<&Response<Bytes>>, asked_at: Instant) -> Readiness {
-    let has_timed_out = response.is_none() && asked_at.elapsed() >= PROBE_TIMEOUT;
+fn record(instance: &Instance, response: Option<&Response<Bytes>>) -> Readiness {
     let before = instance.endpoint.readiness().state;
-    let state = instance.endpoint.record_readiness(response, has_timed_out);
+    let state = instance.endpoint.record_readiness(response);
     if state == Readiness::NotReady {
         Retried::Apiserver.failed(instance.name(), &std::io::Error::other("the instance is not ready"));
     }

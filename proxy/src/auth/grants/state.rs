@@ -8,7 +8,6 @@ use fnv::{FnvHashMap, FnvHashSet};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::old_tokens::OldTokens;
 use super::queue::FairQueue;
 use super::watched::ClosedWatches;
 use super::{DueReview, RbacChange, Step};
@@ -36,7 +35,6 @@ pub(super) struct State {
     urgent: [FairQueue; 2],
     /// The time of the last RBAC change.
     pub(super) changed_at: Option<Instant>,
-    pub(super) old_tokens: OldTokens,
     pub(super) closed: ClosedWatches,
     steps: u32,
     pub(super) next_id: u64,
@@ -55,7 +53,7 @@ pub(super) struct SharedReview {
     pub(super) is_affected_by_change: bool,
     /// When upstream first denied it, unless it has been allowed since.
     pub(super) denied_since: Option<Instant>,
-    /// False while all its watches were opened after their horizon.
+    /// False from when a watch opens in the grace, until the read is allowed again.
     pub(super) counts_as_allow: bool,
     /// One sender per watch. Dropping it revokes the grant.
     pub(super) watches: FnvHashMap<u64, oneshot::Sender<()>>,
@@ -136,15 +134,6 @@ impl State {
         let [identified, unidentified] = &mut self.urgent;
         let urgent = identified.first(now).or_else(|| unidentified.first(now));
         let round = self.round.first(now);
-        // Old tokens wait for urgent reviews, and take turns with all else.
-        let is_their_turn = self.steps.is_multiple_of(2) || (round.is_none() && self.unidentified.is_empty());
-        if urgent.is_none()
-            && is_their_turn
-            && let Some((caller_key, caller)) = self.old_tokens.pop()
-        {
-            self.steps = self.steps.wrapping_add(1);
-            return Step::CheckToken(caller_key, caller);
-        }
         let is_round_step = self.steps % ROUND_EVERY == ROUND_EVERY - 1;
         let first = if is_round_step { round.or(urgent) } else { urgent };
         let chosen = match first {

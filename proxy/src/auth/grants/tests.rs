@@ -66,7 +66,7 @@ impl Fixture {
                         .map(|key| body["spec"]["resourceAttributes"][key].as_str().unwrap());
                     return Some(DueReview { review: words.join(" ").into(), ..due });
                 }
-                Step::Identify(..) | Step::Authenticate(..) | Step::CheckToken(..) => {}
+                Step::Identify(..) | Step::Authenticate(..) => {}
                 Step::Wait(_) | Step::Idle => return None,
             }
         }

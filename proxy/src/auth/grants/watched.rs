@@ -11,7 +11,7 @@ use crate::auth::decisions::DecisionKey;
 /// 100,000 × ~80 bytes = 8 MB. The oldest is evicted, and its read then rests on its last decision.
 const MAX_READS: NonZeroUsize = NonZeroUsize::new(100_000).expect("it is not zero");
 
-/// When the last watch of a read was closed, other than by a revocation. A renewal removes the entry.
+/// When a read's watches ceased to count as an allow, other than by a revocation. A watch with a new allow removes the entry.
 #[derive(Debug)]
 pub(super) struct ClosedWatches(pub(super) LruCache<DecisionKey, Instant>);
 
@@ -22,6 +22,14 @@ impl Default for ClosedWatches {
 }
 
 impl WatchGrants {
+    /// Records a new allow of a read whose watch has opened in the grace.
+    pub(in crate::auth) fn count_as_allow(&self, key: DecisionKey, allowed_at: Instant) {
+        if let Some(shared) = self.state.lock().reviews.get_mut(&key) {
+            shared.counts_as_allow = true;
+            shared.allowed_at = shared.allowed_at.max(allowed_at);
+        }
+    }
+
     /// The last time at which the read had a watch that counts as an allow.
     pub(in crate::auth) fn watched_until(&self, key: DecisionKey, now: Instant) -> Option<Instant> {
         let state = self.state.lock();

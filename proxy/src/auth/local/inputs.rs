@@ -7,6 +7,7 @@ use tokio::time::Instant;
 use weir_core::ObjectKey;
 
 use super::freshness::Freshness;
+use crate::auth::identity::bound_token::BoundToken;
 use crate::auth::local::rbac::{RbacIndex, RbacKind};
 
 /// 200,000 × ~150 bytes = 30 MB. Beyond it none is indexed, and pod-bound tokens count as other tokens.
@@ -44,6 +45,8 @@ pub(in crate::auth) struct Inputs {
     accounts_state: InputState,
     rbac_freshness: [Freshness; 4],
     accounts_freshness: Freshness,
+    /// When weir last made a new connection to follow an apiserver, which may therefore have restarted.
+    connected_at: Option<Instant>,
 }
 
 impl Input {
@@ -155,8 +158,15 @@ impl Inputs {
         self.accounts_state.is_watched(now).then(|| self.accounts_freshness.age(now))
     }
 
-    /// Whether the service account is known to exist with this UID and is not terminating.
-    pub(super) fn has_account(&self, key: &ObjectKey, uid: &str) -> bool {
-        self.accounts.get(key).is_some_and(|known| **known == *uid)
+    /// Records that a connection, which was made at this time, has reached an apiserver.
+    pub(in crate::auth) fn record_connection(&mut self, connected_at: Instant) {
+        self.connected_at = self.connected_at.max(Some(connected_at));
+    }
+
+    /// Whether these inputs know no reason why upstream would reject a token that it accepted at `authenticated_at`: its
+    /// service account exists and is not terminating, and no apiserver can have restarted with other keys.
+    pub(super) fn upholds(&self, token: &BoundToken, authenticated_at: Instant) -> bool {
+        Some(authenticated_at) >= self.connected_at
+            && self.accounts.get(&token.account).is_some_and(|uid| **uid == *token.account_uid)
     }
 }

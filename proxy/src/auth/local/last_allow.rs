@@ -4,8 +4,7 @@ use tokio::time::Instant;
 
 use super::rbac::RbacKind;
 use super::{Basis, Input, LocalAuthorizer, Pods, Revoked, is_privileged, node};
-use crate::auth::identity::Identity;
-use crate::auth::identity::bound_token::BoundToken;
+use crate::auth::identity::{Authentication, Identity};
 use crate::auth::review::attributes::Attributes;
 
 impl LocalAuthorizer {
@@ -33,11 +32,18 @@ impl LocalAuthorizer {
     }
 
     /// Until when weir would have seen the end of a token that had an allow at `allowed_at`.
-    pub(in crate::auth) fn bound_until(&self, token: &BoundToken, allowed_at: Instant) -> Option<Instant> {
+    pub(in crate::auth) fn bound_until(
+        &self,
+        known: &Authentication,
+        allowed_at: Instant,
+    ) -> Option<Instant> {
+        let token = known.bound.as_ref()?;
         let account_at = {
             let inputs = self.inputs.read();
-            let has_account = inputs.has_account(&token.account, &token.account_uid);
-            inputs.freshness(Input::ServiceAccounts).current_at().filter(|_| has_account)
+            inputs
+                .freshness(Input::ServiceAccounts)
+                .current_at()
+                .filter(|_| inputs.upholds(token, known.sent_at))
         };
         account_at.min(self.pods_followed_until(allowed_at)).min(Some(token.expires_at))
     }

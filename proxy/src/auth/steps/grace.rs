@@ -18,27 +18,26 @@
 //! keeps its grace for an allow from before that 401.
 //!
 //! weir cannot see every revocation, and a proxy that has lost the apiserver may still get changes from its shard
-//! nodes. So a permit in the grace has a *horizon*, 15 s after the caller was last allowed, and covers no mirror
-//! that has advanced since. A caller counts as allowed while its watch of the read is open, since that watch gets
-//! the changes anyway, and while current local rules allow it. In a real outage no mirror advances, so every watch
-//! can be renewed. A watch that opens after its horizon ends when its mirror advances, and counts as no allow.
+//! nodes. So a permit in the grace covers only the changes of the 15 s after the caller was last allowed, as long as a
+//! revocation can take to reach the local authorizer. Three things count as an allow: a review, current local rules, and
+//! an open watch of the read that one of these has allowed, since that watch gets the changes anyway. A watch that opens in
+//! the grace is no allow, or each renewal would earn the next. In a real outage no mirror advances, so every watch can be
+//! renewed.
 
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
+use http::request::Parts;
 use serde::Deserialize;
 use tokio::time::Instant;
 use weir_core::request_info::{RequestInfo, Verb};
 
-use crate::auth::Authorizer;
 use crate::auth::caller::Caller;
 use crate::auth::decisions::{CallerKey, DecisionKey, ReviewOutcome, Verdict};
 use crate::auth::grants::RevocationCause;
 use crate::auth::identity::bound_token;
 use crate::auth::local::{REQUEST_LIMIT, Revoked};
 use crate::auth::review::attributes::Attributes;
-
-/// The time from a caller's last allow to its horizon. A revocation can take as long to reach the local authorizer.
-const HORIZON_DELAY: Duration = REQUEST_LIMIT;
+use crate::auth::{Authorizer, NoPermit, SlowReview};
 
 /// The claims of a JWT that can end it. They are only ever a reason to refuse, so no signature is needed.
 #[derive(Default, Deserialize)]
@@ -94,20 +93,32 @@ impl Authorizer {
         Some(verdict)
     }
 
-    /// The horizon of a read in its grace. `None` for a watch that opens in time, which is then like any open watch.
-    pub(in crate::auth) async fn horizon(
+    /// The time after which a read in its grace may see no change.
+    pub(in crate::auth) async fn changes_allowed_until(
         &self,
         caller_key: CallerKey,
         caller: &Caller,
         info: &RequestInfo,
         allowed_at: Instant,
-    ) -> Option<Instant> {
-        let now = Instant::now();
+    ) -> Instant {
         let watch = self.decision_key(caller_key, &RequestInfo { verb: Verb::Watch, ..info.clone() });
-        let by_watch = self.grants.watched_until(watch, now);
+        let by_watch = self.grants.watched_until(watch, Instant::now());
         let by_rules = self.locally_allowed_until(caller_key, caller, info, allowed_at).await;
-        let horizon = by_watch.max(by_rules).map_or(allowed_at, |at| at.max(allowed_at)) + HORIZON_DELAY;
-        (info.verb != Verb::Watch || horizon < now).then_some(horizon)
+        by_watch.max(by_rules).map_or(allowed_at, |at| at.max(allowed_at)) + REQUEST_LIMIT
+    }
+
+    /// Authorizes anew a watch that has opened in the grace. Returns the time until which it may see changes, or `None` if it is
+    /// now like any other watch.
+    pub(crate) async fn reauthorize_watch(
+        &self,
+        parts: &Parts,
+        info: &RequestInfo,
+    ) -> Result<Option<Instant>, NoPermit> {
+        let permit = self.authorize(parts, info, &SlowReview::never()).await?;
+        if permit.changes_allowed_until.is_none() {
+            self.grants.count_as_allow(permit.key, permit.allowed_at);
+        }
+        Ok(permit.changes_allowed_until)
     }
 
     /// Local rules count only for a credential whose end weir would have seen.
@@ -124,7 +135,7 @@ impl Authorizer {
         }
         let known = self.identities.last(caller_key).await?;
         let by_rules = self.local.allowed_until(known.identity.as_deref()?, &read, allowed_at);
-        by_rules.min(self.local.bound_until(known.bound.as_ref()?, allowed_at))
+        by_rules.min(self.local.bound_until(&known, allowed_at))
     }
 
     /// Whether weir knows a reason why upstream might not repeat an allow.
@@ -139,13 +150,7 @@ impl Authorizer {
     }
 
     async fn has_seen_revocation(&self, caller: &Caller, info: &RequestInfo, allowed_at: Instant) -> bool {
-        let user = match caller {
-            Caller::User(user) => Some(user.identity()),
-            Caller::Token(_) => {
-                let known = self.identities.last(self.decisions.caller_key(caller)).await;
-                known.and_then(|known| known.identity.clone())
-            }
-        };
+        let user = self.last_user(caller).await;
         let read = Attributes::of(info);
         self.has_token_ended(&Claims::of(caller), allowed_at)
             || self.local.may_have_lost(user.as_deref(), read.as_ref(), &info.namespace, allowed_at)

@@ -25,9 +25,9 @@ impl Authorizer {
 
     /// The attributes of a read that may be decided locally. An audit event needs upstream's reason.
     pub(in crate::auth) fn local_attributes(&self, info: &RequestInfo) -> Option<Attributes> {
-        let is_audited =
-            || self.audit_policy.as_ref().is_some_and(|policy| policy.covers(&info.group_version_resource()));
-        if self.local.configured() == UpstreamAuthorizers::None || is_audited() {
+        if self.local.configured() == UpstreamAuthorizers::None
+            || self.audit_policy.names(&info.group_version_resource())
+        {
             return None;
         }
         Attributes::of(info)
@@ -85,7 +85,6 @@ impl Authorizer {
             return Ok(None);
         };
         self.local.metrics.allowed.inc();
-        self.check_token_after_restart(caller_key, caller, &authentication);
         self.decisions.record_local_allow(key, now).await;
         self.cross_checks.offer(|| Sample {
             caller: caller.to_stored(),
@@ -103,7 +102,7 @@ impl Authorizer {
             reason: None,
             authentication,
             read: Some(read),
-            horizon: None,
+            changes_allowed_until: None,
         }))
     }
 
@@ -124,8 +123,9 @@ impl Authorizer {
         let known = self.identities.last(caller_key).await?;
         let may_be_allowed =
             || known.identity.as_ref().is_some_and(|user| self.local.evaluate(user, read, now).is_some());
-        (self.is_current(&known, now) || readiness != Readiness::Current || !may_be_allowed())
-            .then_some(known)
+        let is_worth_renewing =
+            || readiness == Readiness::Current && (known.is_outdated() || may_be_allowed());
+        (self.is_current(&known, now) || !is_worth_renewing()).then_some(known)
     }
 
     /// Authenticates a request's token, unless a recent decision or an outage makes that pointless.

@@ -48,15 +48,6 @@ impl ForbiddenWarning {
     }
 }
 
-/// The result of a token's lookup if the response neither names the caller nor rejects the token, such as a 403.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::auth) enum OnRefusal {
-    /// The caller has no identity from now on.
-    Record,
-    /// The lookup fails, and the last authentication stays.
-    Fail,
-}
-
 impl Authorizer {
     /// Sends an access review. A kubelet's permissions change with its pods, so its denials are not cached.
     pub(in crate::auth) async fn review(
@@ -75,11 +66,10 @@ impl Authorizer {
         };
         let outcome = review::outcome(&response);
         if outcome != ReviewOutcome::Denied || !response.status.is_success() {
-            let policy =
-                self.audit_policy.as_ref().filter(|policy| policy.covers(&info.group_version_resource()));
+            let needs_reason = self.audit_policy.names(&info.group_version_resource());
             return ReviewResult {
                 reviewed: outcome,
-                reason: policy.and_then(|_| review::reason(&response)),
+                reason: needs_reason.then(|| review::reason(&response)).flatten(),
             };
         }
         let identity = self.lookup_identity(self.decisions.caller_key(caller), caller).await;
@@ -150,11 +140,7 @@ impl Authorizer {
     }
 
     /// The caller's identity, cached for longer than a decision may rest on it.
-    pub(in crate::auth) async fn lookup_identity(
-        &self,
-        caller_key: CallerKey,
-        caller: &Caller,
-    ) -> Option<Arc<Identity>> {
+    async fn lookup_identity(&self, caller_key: CallerKey, caller: &Caller) -> Option<Arc<Identity>> {
         self.authenticate(caller_key, caller, IDENTITY_TTL).await.ok()?.identity.clone()
     }
 
@@ -166,7 +152,7 @@ impl Authorizer {
         max_age: Duration,
     ) -> Result<Arc<Authentication>, LookupFailed> {
         let is_usable = |known: &Authentication| self.is_usable(caller_key, known, max_age);
-        self.authenticate_unless(caller_key, caller, is_usable, OnRefusal::Record).await
+        self.authenticate_unless(caller_key, caller, is_usable).await
     }
 
     /// Authenticates a caller, unless `is_usable` accepts its last authentication.
@@ -175,7 +161,6 @@ impl Authorizer {
         caller_key: CallerKey,
         caller: &Caller,
         is_usable: impl FnOnce(&Authentication) -> bool + Send,
-        on_refusal: OnRefusal,
     ) -> Result<Arc<Authentication>, LookupFailed> {
         let token = match caller {
             Caller::Token(token) => token,
@@ -188,9 +173,8 @@ impl Authorizer {
             self.on_status(caller, response.status).await;
             let identity = match response.status {
                 status if status.is_success() => Identity::of_review(&response.body),
-                StatusCode::UNAUTHORIZED => None,
                 StatusCode::TOO_MANY_REQUESTS => return Err(LookupFailed),
-                status if status.is_client_error() && on_refusal == OnRefusal::Record => None,
+                status if status.is_client_error() => None,
                 _ => return Err(LookupFailed),
             };
             Ok(Authentication::of_token(token, identity, sent_at))

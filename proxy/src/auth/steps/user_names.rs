@@ -1,61 +1,23 @@
-//! The user of a request, where no permit rests on it: for logs, for the default audit, for flow control and for the names in a shard prefix.
+//! The user of a request, where no permit rests on it: for logs, for the audit, for flow control and for the names in a shard prefix.
 //!
 //! A token's user comes only from a SelfSubjectReview of that token. Neither its claims nor the success of a
 //! request show who sent it: upstream answers `OPTIONS *` to anyone, and a request can have a second token.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use http::request::Parts;
-use weir_daemon::Lifecycle;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
 
 use crate::auth::caller::Caller;
 use crate::auth::certificate::has_protocol_token;
-use crate::auth::decisions::CallerKey;
-use crate::auth::identity::IDENTITY_TTL;
+use crate::auth::identity::{Authentication, IDENTITY_TTL};
 use crate::auth::{Authorizer, Identity, NoPermit, Permit};
 
 /// The credential of a request, kept until its response.
 #[derive(Debug)]
 pub(crate) struct Credential(Caller);
-
-/// The holder of a permit, as far as weir knows it without a request.
-#[derive(Debug)]
-pub(crate) enum PermitUser {
-    Known(Arc<Identity>),
-    /// Upstream has refused to name the token's user, as a starting apiserver does. An old refusal comes with a new lookup.
-    Refused(Option<Box<UserLookup>>),
-    Unknown(Box<UserLookup>),
-}
-
-/// A token whose user upstream has not named yet.
-#[derive(Debug)]
-pub(crate) struct UserLookup {
-    authorizer: Authorizer,
-    caller_key: CallerKey,
-    caller: Caller,
-}
-
-impl UserLookup {
-    pub(crate) fn key(&self) -> CallerKey {
-        self.caller_key
-    }
-
-    pub(crate) fn lifecycle(&self) -> &Lifecycle {
-        self.authorizer.upstream.lifecycle()
-    }
-
-    /// Asks upstream, unless another request has done so meanwhile. `None` after a failure, and `Some(None)` after a refusal.
-    pub(crate) async fn send(&self) -> Option<Option<Arc<Identity>>> {
-        let Self { authorizer, caller_key, caller } = self;
-        if authorizer.upstream.is_restarting() {
-            return None;
-        }
-        let authentication = authorizer.authenticate(*caller_key, caller, IDENTITY_TTL).await.ok()?;
-        // Its open watches then need no lookup of their own.
-        authorizer.grants.set_authentication(*caller_key, authentication.clone());
-        Some(authentication.identity.clone())
-    }
-}
 
 impl Credential {
     /// `None` if the request is anonymous, or if upstream may authenticate it by another token.
@@ -68,7 +30,26 @@ impl Credential {
 impl Authorizer {
     /// The user of a certificate, or the one that upstream has last named for a token. Sends no request.
     pub(crate) async fn known_user(&self, credential: Option<&Credential>) -> Option<Arc<Identity>> {
-        let Credential(caller) = credential?;
+        self.last_user(&credential?.0).await
+    }
+
+    /// The user of a permit, for the audit. If the user is unknown, waits up to `wait` for the token's lookup.
+    pub(crate) async fn user_of(&self, permit: &Permit, wait: Duration) -> Option<Arc<Identity>> {
+        if let Some(user) = permit.authentication.as_ref().and_then(|known| known.identity.clone()) {
+            return Some(user);
+        }
+        if let Some(user) = self.last_user(&permit.caller).await {
+            return Some(user);
+        }
+        let lookup = async { self.start_user_lookup(&permit.caller).await?.await.ok()? };
+        match Box::pin(timeout(wait, lookup)).await {
+            Ok(Some(user)) => Some(user),
+            // The lookup may have ended since the first look into the cache.
+            Ok(None) | Err(_) => self.last_user(&permit.caller).await,
+        }
+    }
+
+    pub(in crate::auth) async fn last_user(&self, caller: &Caller) -> Option<Arc<Identity>> {
         match caller {
             Caller::User(user) => Some(user.identity()),
             Caller::Token(_) => {
@@ -77,26 +58,31 @@ impl Authorizer {
         }
     }
 
-    /// Like [`Self::known_user`], for the holder of a permit.
-    pub(crate) async fn user_of(&self, permit: &Permit) -> PermitUser {
-        let Permit { caller, caller_key, authentication, .. } = permit;
-        let known = match (caller, authentication) {
-            (Caller::User(user), _) => return PermitUser::Known(user.identity()),
-            (Caller::Token(_), Some(known)) => Some(known.clone()),
-            (Caller::Token(_), None) => self.identities.last(*caller_key).await,
+    /// Looks up a token's user, unless upstream has responded about it lately. The lookup has a task of its own and no place in the
+    /// review limiter, so a slow lookup delays no review, and outlasts the reads that give up on it.
+    pub(in crate::auth) async fn start_user_lookup(
+        &self,
+        caller: &Caller,
+    ) -> Option<oneshot::Receiver<Option<Arc<Identity>>>> {
+        let Caller::Token(_) = caller else { return None };
+        let caller_key = self.decisions.caller_key(caller);
+        // A refusal is kept only as long as a denial, since a starting apiserver refuses everybody.
+        let refusal_ttl = self.decisions.limits().denied;
+        let is_usable = move |known: &Authentication| match known.identity {
+            Some(_) => !known.is_outdated(),
+            None => known.sent_at.elapsed() < refusal_ttl,
         };
-        let lookup = || {
-            Box::new(UserLookup {
-                authorizer: self.clone(),
-                caller_key: *caller_key,
-                caller: caller.to_stored(),
-            })
-        };
-        let Some(known) = known else { return PermitUser::Unknown(lookup()) };
-        match &known.identity {
-            Some(user) => PermitUser::Known(user.clone()),
-            None => PermitUser::Refused((known.sent_at.elapsed() >= IDENTITY_TTL).then(lookup)),
+        if self.identities.last(caller_key).await.is_some_and(|known| is_usable(&known)) {
+            return None;
         }
+        let (sender, user) = oneshot::channel();
+        let (this, caller) = (self.clone(), caller.to_stored());
+        self.upstream.lifecycle().spawn_until_shutdown("user lookup", async move {
+            let known = Box::pin(this.authenticate_unless(caller_key, &caller, is_usable)).await;
+            // No read waits for a user who is known already.
+            let _ = sender.send(known.ok().and_then(|known| known.identity.clone()));
+        });
+        Some(user)
     }
 
     /// Succeeds if the request has a verified certificate or a token that upstream accepts. If upstream cannot

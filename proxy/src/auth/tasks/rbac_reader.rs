@@ -32,6 +32,7 @@ use weir_daemon::Retried;
 use weir_daemon::backoff::Backoff;
 use weir_upstream::{BoxError, ConnectError, Connection, Role, SendError, Upstream};
 
+use self::flagz::until_instance_returns;
 use self::watch::Silences;
 use crate::auth::Authorizer;
 use crate::auth::chain::{Chain, Reason, UpstreamAuthorizers};
@@ -183,7 +184,18 @@ impl RbacReader {
             (result, ..) = select_all(rbac) => result,
             result = Box::pin(accounts) => result,
             result = Box::pin(self.probe_on_request(&connection)) => result,
+            never = Box::pin(self.follow_instances()) => match never {},
             _ = Box::pin(self.upstream.until_departure(&connection)) => Err(ReadError::NotReady),
+        }
+    }
+
+    /// Records the new connections to all instances, whose restarts the reader's own connection outlives.
+    async fn follow_instances(&self) -> Infallible {
+        self.local().until_on().await;
+        let mut events = self.upstream.instance_events();
+        loop {
+            until_instance_returns(&mut events).await;
+            self.local().inputs_mut().record_connection(Instant::now());
         }
     }
 
@@ -257,6 +269,8 @@ impl RbacReader {
             let page = tokio::time::timeout(PAGE_TIMEOUT, fetch(connection, &path, JSON)).await;
             let page = page.map_err(|_| ReadError::Timeout)??;
             let List { metadata, items } = serde_json::from_slice(&page)?;
+            // Every connection begins with a list. A gateway keeps the connection, but a restart expires the watches.
+            self.local().inputs_mut().record_connection(sent_at);
             if self.local().is_announced(Reload::Rbac, Instant::now()) {
                 self.local().announce(Reload::Rbac, Instant::now());
             }

@@ -84,7 +84,6 @@ impl Rechecks {
                 }
                 tokio::task::consume_budget().await;
             }
-            self.authorizer.check_watchers_after_restart();
             // Inputs that are back within a round, or with the apiserver, show what has changed meanwhile.
             let is_blind = !is_outage && self.may_miss_revocations();
             for (caller_key, caller) in self.grants().callers_in_round() {
@@ -138,12 +137,6 @@ impl Rechecks {
                         in_flight.push(self.identify(caller_key, caller, max_age).boxed());
                         continue;
                     }
-                    Step::CheckToken(caller_key, caller) => {
-                        bucket.take(1, now);
-                        let check = async move { self.authorizer.check_token(caller_key, &caller).await };
-                        in_flight.push(check.boxed());
-                        continue;
-                    }
                     Step::Wait(until) => wake_at = Some(until),
                     Step::Idle => {}
                 }
@@ -186,14 +179,16 @@ impl Rechecks {
         if outcome == ReviewOutcome::Allowed {
             self.authorizer.follow_pod_of(&caller);
         }
-        let is_auditing = self.authorizer.audit_policy.is_some();
+        let is_auditing = self.authorizer.audit_policy.names_any();
         let reason = response.ok().filter(|_| is_auditing).and_then(|response| review::reason(&response));
         // A denial only invalidates the cache entry, so that new requests get their own review.
         let cached = if outcome == ReviewOutcome::Denied { ReviewOutcome::DeniedNow } else { outcome };
         self.authorizer.decisions.update(key, ReviewResult { reviewed: cached, reason }, sent_at).await;
         let (ended, cause) = self.grants().on_reviewed(key, outcome, Instant::now());
         self.authorizer.record_revoked(ended, cause);
-        if needs_identity && outcome == ReviewOutcome::Allowed {
+        // The look into the cache keeps the user there, so that the watch's renewal can be audited in an outage.
+        let is_cached = self.authorizer.last_user(&caller).await.is_some();
+        if (needs_identity || !is_cached) && outcome == ReviewOutcome::Allowed {
             self.identify(caller_key, caller, IDENTITY_TTL).await;
         }
     }

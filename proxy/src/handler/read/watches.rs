@@ -103,6 +103,7 @@ impl MirrorRead<'_> {
             }
         };
         let shard = scope.interest.shard.as_ref().map(ToString::to_string);
+        let body = self.limit_to_permit(body, &scope.interest);
         let mut response = self.respond(body, is_compressed, shard.as_deref(), proof);
         response.extensions_mut().insert(LongRunning { is_watch: true });
         Verdict::Respond(response)

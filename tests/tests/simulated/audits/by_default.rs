@@ -1,12 +1,12 @@
-//! The default audit records reads without delaying them, and without a review for their reason.
+//! The default audit records a read with its user or passes it through, and needs no review for its reason.
 
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::time::sleep;
 use weir_proxy::{DefaultAudit, UpstreamAuthorizers};
-use weir_sim::{RequestFilter, User};
+use weir_sim::{User, UserLookups};
 
 use super::{OWN, events, wait_for_events};
 use crate::client::Client;
@@ -70,7 +70,6 @@ async fn only_the_users_of_nodes_and_kube_proxy_are_left_out_and_not_for_secrets
         client_of(&world, "second", User::admin(ACCOUNT)),
     ];
     for agent in &agents {
-        // The first read of a token precedes its lookup.
         for path in [OWN, SECRETS, OWN] {
             agent.get(path).await.assert_mirrored();
         }
@@ -119,93 +118,77 @@ async fn a_read_that_is_allowed_locally_needs_no_review() {
     assert_eq!(world.metric(r#"weir_local_decisions_total{result="allowed"}"#), 2.0);
 }
 
-/// Lists twice, and lets `fault` hit the lookup that follows the first list's review.
-async fn list_with_fault(world: &World, path: &str, fault: impl FnOnce()) -> String {
-    // This read is passed through, so it only caches an allow.
-    let passed = world.client.get(&format!("{path}&resourceVersionMatch=Exact").replace("=0", "=1")).await;
-    assert!(!passed.is_mirrored(), "{}", passed.text());
-    fault();
-    world.client.get(path).await.assert_mirrored();
-    sleep(Duration::from_millis(100)).await;
-    world.client.get(path).await.answered_by().to_owned()
-}
-
-fn refuse_reviews(world: &World, times: u32, code: u16) {
-    (0..2).for_each(|index| world.sim.instance(index).refuse(RequestFilter::verb("create"), times, code));
-}
-
 #[tokio::test(start_paused = true)]
-async fn events_wait_for_a_slow_or_rejected_lookup_and_reads_do_not() {
-    for rejection in [None, Some(429), Some(500)] {
+async fn a_read_is_passed_through_until_its_user_is_named() {
+    for lookups in [403, 429, 500].map(UserLookups::Refused).into_iter().chain([UserLookups::Held]) {
         let world = start(|_| {}).await;
-        let fault = || match rejection {
-            None => world.hold_reviews(true),
-            Some(code) => refuse_reviews(&world, 2, code),
-        };
-        assert_eq!(list_with_fault(&world, SECRETS, fault).await, "mirror", "{rejection:?}");
-        assert!(events(&world).is_empty(), "{rejection:?}");
-        world.hold_reviews(false);
-        assert_eq!(wait_for_reads(&world, 2).await, ["admin secrets"; 2], "{rejection:?}");
+        world.set_user_lookups(lookups);
+        for path in [OWN, SECRETS] {
+            let passed = world.client.get(path).await;
+            assert_eq!((passed.code, passed.answered_by()), (200, "passed; audit"), "{lookups:?}");
+        }
+        world.set_user_lookups(UserLookups::Served);
+        sleep(Duration::from_secs(6)).await;
+        world.client.get(OWN).await.assert_mirrored();
+        assert_eq!(wait_for_reads(&world, 1).await, ["admin configmaps"], "{lookups:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn events_are_written_without_a_user_after_a_minute_of_failed_lookups() {
+async fn a_forbidden_lookup_is_not_repeated_for_each_read() {
     let world = start(|_| {}).await;
+    world.set_user_lookups(UserLookups::Refused(403));
     let mark = world.mark();
-    assert_eq!(list_with_fault(&world, OWN, || refuse_reviews(&world, u32::MAX, 429)).await, "mirror");
-    sleep(Duration::from_secs(60)).await;
-    assert_eq!(wait_for_events(&world, 2).await[0]["user"], json!({"username": ""}));
-    assert!(lookups_since(&world, mark) < 10);
+    for _ in 0..20 {
+        assert_eq!(world.client.get(OWN).await.answered_by(), "passed; audit");
+    }
+    assert_eq!(lookups_since(&world, mark), 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn secrets_are_passed_through_once_the_lookup_is_forbidden() {
-    for (path, answered_by, count) in [(OWN, "mirror", 2), (SECRETS, "passed; audit", 1)] {
+async fn a_known_user_reads_on_while_lookups_fail_or_hang_and_in_an_outage() {
+    for lookups in [UserLookups::Refused(500), UserLookups::Held] {
         let world = start(|_| {}).await;
-        let mark = world.mark();
-        assert_eq!(list_with_fault(&world, path, || refuse_reviews(&world, 1, 403)).await, answered_by);
-        assert_eq!(wait_for_events(&world, count).await[0]["user"], json!({"username": ""}));
-        assert_eq!(lookups_since(&world, mark), 1);
+        world.client.get(OWN).await.assert_mirrored();
+        sleep(Duration::from_secs(700)).await;
+        world.set_user_lookups(lookups);
+        world.client.get(OWN).await.assert_mirrored();
+        world.kill(0);
+        world.kill(1);
+        sleep(Duration::from_secs(60)).await;
+        world.client.get(OWN).await.assert_mirrored();
+        assert_eq!(wait_for_reads(&world, 3).await, ["admin configmaps"; 3], "{lookups:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refused_lookup_is_repeated_after_a_minute() {
+async fn lookups_that_hang_delay_no_review() {
     let world = start(|_| {}).await;
-    list_with_fault(&world, OWN, || refuse_reviews(&world, 1, 403)).await;
-    sleep(Duration::from_secs(60)).await;
     world.client.get(OWN).await.assert_mirrored();
-    assert_eq!(wait_for_reads(&world, 3).await, [" configmaps", " configmaps", "admin configmaps"]);
+    world.set_user_lookups(UserLookups::Held);
+    // One client may have 64 reviews in flight, and tokens that are new to the apiserver 128 together.
+    let clients: Vec<_> =
+        (0..300).map(|n| client_of(&world, &format!("new-{n}"), User::admin("new"))).collect();
+    for response in join_all(clients.iter().map(|client| client.get(OWN))).await {
+        assert_eq!((response.code, response.answered_by()), (200, "passed; audit"));
+    }
     world.client.get(SECRETS).await.assert_mirrored();
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reader_of_secrets_alone_returns_to_the_mirror_a_minute_after_a_refusal() {
-    let world = start(|_| {}).await;
-    list_with_fault(&world, SECRETS, || refuse_reviews(&world, 1, 403)).await;
-    sleep(Duration::from_secs(60)).await;
-    assert_eq!(world.client.get(SECRETS).await.answered_by(), "passed; audit");
-    sleep(Duration::from_secs(1)).await;
-    world.client.get(SECRETS).await.assert_mirrored();
-}
-
-#[tokio::test(start_paused = true)]
-async fn while_the_sink_is_down_secrets_are_passed_under_the_limiter_and_other_events_are_dropped() {
+async fn while_the_sink_is_down_audited_reads_are_passed_without_a_limit_and_others_are_served() {
     let world = start(|settings| settings.fallback_watches = 1).await;
     std::fs::remove_dir_all(world.audit_log().parent().unwrap()).unwrap();
     world.client.get(OWN).await.assert_mirrored();
     world.until("the sink is down", || world.metric(r#"weir_audit_up{sink="file"}"#) == 0.0).await;
-    let passed = world.client.get(SECRETS).await;
-    assert_eq!((passed.code, passed.answered_by()), (200, "passed; audit"));
-    let watch = format!("/api/v1/secrets?watch=1&resourceVersion={}", world.head());
-    let first = world.client.watch(&watch).await;
-    assert_eq!(first.answered_by(), "passed; audit");
-    assert_eq!(world.client.open(&watch).await.code, 429);
-    let large = world.client.with_header("audit-id", &"x".repeat(15_000));
-    for _ in 0..300 {
-        large.get(OWN).await.assert_mirrored();
+    let mut watches = Vec::new();
+    for resource in ["secrets", "configmaps"].repeat(2) {
+        let path = format!("/api/v1/{resource}?watch=1&resourceVersion={}", world.head());
+        let watch = world.client.watch(&path).await;
+        assert_eq!(watch.answered_by(), "passed; audit");
+        watches.push(watch);
     }
-    assert!(world.metric(r#"weir_audit_lost_total{sink="file",policy="default"}"#) > 0.0);
-    assert_eq!(world.metric(r#"weir_audit_lost_total{sink="file"}"#), 0.0);
+    client_of(&world, "proxy", User::admin("system:kube-proxy")).get(OWN).await.assert_mirrored();
+    std::fs::create_dir(world.audit_log().parent().unwrap()).unwrap();
+    assert_eq!(wait_for_reads(&world, 1).await, ["admin configmaps"]);
 }

@@ -2,8 +2,9 @@
 
 use std::path::PathBuf;
 
+use weir_core::GroupResource;
 use weir_daemon::Lifecycle;
-use weir_proxy::{Audit, AuditOptions, AuditPolicy, FileOptions, LogFile, Sink, Webhook};
+use weir_proxy::{Audit, AuditPolicy, FileOptions, LogFile, NamedResources, Sink, Webhook};
 
 use super::cluster::Directory;
 use super::{Settings, World};
@@ -18,7 +19,9 @@ impl World {
 impl Settings {
     /// Starts the audit sinks, and returns them with the policy.
     pub(super) fn audit(&self, directory: &Directory, lifecycle: &Lifecycle) -> (Audit, AuditPolicy) {
-        let audited = AuditPolicy::of(&self.audited.map(str::to_owned).into_iter().collect::<Vec<_>>());
+        let only = |name| NamedResources::Only([GroupResource::parse(name)].into());
+        let audited =
+            AuditPolicy { named: self.audited.map(only).unwrap_or_default(), default: self.default_audit };
         let path = log_in(directory);
         std::fs::create_dir(path.parent().expect("it is in a directory of its own")).unwrap();
         let (sink, source) = Sink::new("file");
@@ -30,7 +33,7 @@ impl Settings {
             sinks.push(sink);
             lifecycle.spawn("audit webhook", Webhook::new(to).run(source, lifecycle.token().clone()));
         }
-        (Audit::new(AuditOptions { named: audited.clone(), default: self.default_audit }, sinks), audited)
+        (Audit::new(audited.clone(), sinks), audited)
     }
 }
 

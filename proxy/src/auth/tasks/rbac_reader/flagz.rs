@@ -130,7 +130,7 @@ impl RbacReader {
 }
 
 /// An instance that is away decides nothing, but it may return with other flags.
-async fn until_instance_returns(events: &mut Receiver<InstanceEvent>) {
+pub(super) async fn until_instance_returns(events: &mut Receiver<InstanceEvent>) {
     loop {
         match events.recv().await {
             Ok(InstanceEvent::Unavailable) => {}
