@@ -72,8 +72,11 @@ pub(crate) async fn serve_clients(
     let named = resolver.audited(&listen.audit.named()).await?;
     let audited = AuditPolicy { named, default: listen.audit.default_for(address) };
     listen.audit.warn_of_unaudited(&policy);
-    let ClientDrain { drain, .. } =
-        process.clients.get_or_init(|| ClientDrain { drain: Drain::new(), duration: listen.drain });
+    let ClientDrain { drain, .. } = process.clients.get_or_init(|| ClientDrain {
+        drain: Drain::new(),
+        delay: listen.shutdown_delay_duration,
+        duration: listen.drain,
+    });
     let audit = new_audit(process, audited.clone(), audit_sinks);
     // After the last usage error, so that no connection warning precedes its message.
     crate::version_check::spawn(&upstream, lifecycle);

@@ -51,6 +51,8 @@ pub(crate) struct Process {
 /// The drain of a process's clients at shutdown.
 pub(crate) struct ClientDrain {
     pub(crate) drain: Drain,
+    /// The time between turning unready and the drain, in which load balancers stop sending connections.
+    pub(crate) delay: Duration,
     pub(crate) duration: Duration,
 }
 
@@ -156,7 +158,8 @@ impl Process {
         let grace = if clients.get().is_some() { GRACE_PERIOD_AFTER_DRAIN } else { GRACE_PERIOD };
         let drain_clients = async {
             readiness.drain();
-            let Some(ClientDrain { drain, duration }) = clients.get() else { return };
+            let Some(ClientDrain { drain, delay, duration }) = clients.get() else { return };
+            tokio::time::sleep(*delay).await;
             tracing::info!(seconds = duration.as_secs_f64(), "draining");
             drain.begin(*duration);
             drain.finished().await;

@@ -140,7 +140,7 @@ serve:
   cpu: 250m
   # The request and the limit. weir keeps its mirrors within 80 % of it.
   memory: 2Gi
-  # The time over which a stopping pod ends its watches (--drain).
+  # The time over which a stopping pod ends its watches (--drain). Before that, it is unready and serves as usual for 15 s.
   drainSeconds: 30
   extraArgs: []
 

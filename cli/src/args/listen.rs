@@ -37,6 +37,11 @@ pub(crate) struct ListenArguments {
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse::duration)]
     #[arg(help_heading = heading::LISTENER)]
     pub(crate) drain: Duration,
+    /// Time before --drain in which weir already reports not ready, but serves as usual, so that load balancers
+    /// stop sending connections before it refuses any.
+    #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = parse::duration)]
+    #[arg(help_heading = heading::LISTENER)]
+    pub(crate) shutdown_delay_duration: Duration,
     /// DNS name and admin port of the other processes that serve the same clients, such as a headless Service.
     /// weir loads their mirrors before it reports ready, for at most 2m. They may read /addresses.
     #[arg(long, value_name = "HOST:PORT", value_parser = parse::node_address, help_heading = heading::MIRRORS)]

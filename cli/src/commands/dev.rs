@@ -320,6 +320,7 @@ impl DevArguments {
         common.extend(shared.core_dumps.then(|| "--core-dumps".to_owned()));
         let proxy_flags = [
             duration_flag("--drain", *drain),
+            duration_flag("--shutdown-delay-duration", self.listen.shutdown_delay_duration),
             duration_flag("--recheck-interval", authorization.recheck_interval),
             duration_flag("--recheck-limit", authorization.recheck_limit),
             ["--recheck-rate".to_owned(), authorization.recheck_rate.to_string()],

@@ -53,7 +53,7 @@ Examples:
     --server-name weir.weir.svc -o json";
 
 /// The flags of `weir serve` that no check depends on. They are accepted, but left out of the help.
-const UNCHECKED: [&str; 26] = [
+const UNCHECKED: [&str; 27] = [
     "access_log",
     "audit_log_maxbackup",
     "audit_log_maxsize",
@@ -78,6 +78,7 @@ const UNCHECKED: [&str; 26] = [
     "requestheader_extra_headers_prefix",
     "requestheader_uid_headers",
     "shards",
+    "shutdown_delay_duration",
     "until_stdin_ends",
     "write_kubeconfig",
 ];

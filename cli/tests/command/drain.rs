@@ -146,6 +146,30 @@ async fn drain_ends_watches_gradually_at_resumable_points() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stopping_process_turns_unready_and_serves_as_usual_until_its_delay_has_passed() {
+    let stop = ["--shutdown-delay-duration", "1h", "--drain", "0s"];
+    let flags = ["--pods", "40", "--mirror", "pods", "--admin", "127.0.0.1:0"];
+    let mut running = Running::start("delay", &[&flags[..], &stop].concat());
+    let line = running.line();
+    let admin_address = line.strip_prefix("admin: http://").unwrap().trim_end();
+    running.ready();
+    let clients = Clients::of(&running).await;
+    let old = clients.connect().await.unwrap();
+    running.signal(Signal::TERM);
+    until("not ready", async || admin(admin_address, "/readyz").0 == 503).await;
+    assert_eq!(admin(admin_address, "/readyz?serving").0, 503);
+    let new = clients.connect().await.expect("new connections are accepted");
+    for connection in [old, new] {
+        assert!(
+            json(get(&connection, "/api/v1/pods?resourceVersion=0", "mirror").await).await["items"]
+                .is_array()
+        );
+    }
+    running.signal(Signal::TERM);
+    assert_eq!(running.wait().0.code(), Some(0));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn draining_process_is_live_but_not_ready_and_exits_on_a_second_signal() {
     let flags = ["--pods", "40", "--mirror", "pods", "--drain", "1h", "--admin", "127.0.0.1:0"];
     let mut running = Running::start("second", &flags);

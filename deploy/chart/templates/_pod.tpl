@@ -61,8 +61,8 @@ spec:
   # Connections get 10 s to end. The rest is for a busy node.
   terminationGracePeriodSeconds: 30
   {{- else }}
-  # The preStop hook, --drain, and time for the last connections to end.
-  terminationGracePeriodSeconds: {{ add $own.drainSeconds 30 }}
+  # --shutdown-delay-duration, --drain, and time for the last connections to end.
+  terminationGracePeriodSeconds: {{ add $own.drainSeconds 40 }}
   {{- end }}
   topologySpreadConstraints:
     {{- range $key := list "kubernetes.io/hostname" "topology.kubernetes.io/zone" }}
@@ -159,13 +159,6 @@ spec:
         periodSeconds: 2
         timeoutSeconds: 2
         failureThreshold: 2
-      {{- if not $isShard }}
-      # Keeps serving until the nodes have removed the pod from the Service.
-      lifecycle:
-        preStop:
-          sleep:
-            seconds: 5
-      {{- end }}
       # weir fills memory up to its limit, so all of it is reserved. A CPU limit would delay events and heartbeats.
       resources:
         requests:

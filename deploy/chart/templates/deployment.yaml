@@ -12,6 +12,11 @@
   "--tls-private-key-file=/etc/weir/serving/tls.key"
   (printf "--drain=%ds" (int $own.drainSeconds))
   (printf "--siblings=weir-siblings.%s.svc:9090" .Release.Namespace) }}
+{{- /*
+While no pod is ready, kube-proxy also uses terminating ones, until their readiness probe has failed. That takes up to 4 s from
+SIGTERM, and the rest of the delay is for the change to reach every node. A preStop hook would not do: the probe succeeds during it.
+*/}}
+{{- $args = append $args "--shutdown-delay-duration=15s" }}
 {{- if include "weir.servesRoutedPods" . }}
 {{- $args = append $args (printf "--route-service=%s/weir" .Release.Namespace) }}
 {{- end }}

@@ -46,8 +46,8 @@ spec:
       automountServiceAccountToken: true
       enableServiceLinks: false
       priorityClassName: weir
-      # The preStop hook, --drain, and time for the last connections to end.
-      terminationGracePeriodSeconds: 60
+      # --shutdown-delay-duration, --drain, and time for the last connections to end.
+      terminationGracePeriodSeconds: 70
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
@@ -90,6 +90,7 @@ spec:
             - --tls-private-key-file=/etc/weir/serving/tls.key
             - --drain=30s
             - --siblings=weir-siblings.weir.svc:9090
+            - --shutdown-delay-duration=15s
             - --nodes-dns=weir-shards.weir.svc:7443
             - --shards=4
             - --peer-ca=/etc/weir/peer/ca.crt
@@ -124,11 +125,6 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 2
-          # Keeps serving until the nodes have removed the pod from the Service.
-          lifecycle:
-            preStop:
-              sleep:
-                seconds: 5
           # weir fills memory up to its limit, so all of it is reserved. A CPU limit would delay events and heartbeats.
           resources:
             requests:

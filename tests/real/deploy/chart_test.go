@@ -189,7 +189,7 @@ func TestValuesReachThePods(t *testing.T) {
 			t.Errorf("%s has %d replicas of %v", w.Name, w.replicas, spec)
 		}
 	}
-	if grace := *m.server(t).Spec.Template.Spec.TerminationGracePeriodSeconds; grace != 120 {
+	if grace := *m.server(t).Spec.Template.Spec.TerminationGracePeriodSeconds; grace != 130 {
 		t.Errorf("a proxy that drains for 90 s is killed after %d s", grace)
 	}
 }

@@ -130,7 +130,7 @@ func checkResources(t *testing.T, m manifests) {
 		needed := 20 * time.Second
 		if !w.isShard() {
 			needed += must(time.ParseDuration(flag(w.container().Args, "drain")))(t)
-			needed += time.Duration(w.container().Lifecycle.PreStop.Sleep.Seconds) * time.Second
+			needed += must(time.ParseDuration(flag(w.container().Args, "shutdown-delay-duration")))(t)
 		}
 		if grace := time.Duration(*spec.TerminationGracePeriodSeconds) * time.Second; grace < needed {
 			t.Errorf("%s is killed after %s, and needs %s", w.Name, grace, needed)

@@ -13,7 +13,7 @@ func testScaledToZero(t *testing.T, r release) {
 	preferred.assertServed(t)
 	required.assertServed(t)
 
-	r.scale(t, 0)
+	assertNobodyIsRefused(t, func() { follow(t, "docs/guides/runbook.md", "--replicas 0") })
 	missed := required.announce(t)
 	// A watch may first resume at the other pod, which is draining too.
 	preferred.assertReads(t, resumeAtAPIServer, resumeFromMirror)
@@ -45,8 +45,7 @@ func testCrashing(t *testing.T, r release) {
 
 func testUninstalled(t *testing.T, _ release) {
 	preferred := workload{name: "preferred", namespaceLabel: "preferred"}.served(t)
-	sh(t, "helm uninstall weir --namespace weir")
-	awaitSettled(t)
+	assertNobodyIsRefused(t, func() { sh(t, "helm uninstall weir --namespace weir") })
 	// weir loses its permissions while it drains, so informers may list again.
 	preferred.awaitCurrent(t)
 	preferred.awaitLine(t, " 200 apiserver\n")

@@ -1,5 +1,5 @@
 // This program runs client-go's informers with the in-cluster configuration. It prints who answered each list and
-// watch, and the value of the annotation "news" once all informers have seen it.
+// watch, and the value of the annotation "news" once all informers have seen it. With DIAL set, it opens connections instead.
 package main
 
 import (
@@ -29,9 +29,12 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
+	namespace := os.Getenv("NAMESPACE")
+	if os.Getenv("DIAL") != "" {
+		dialForever(config, namespace)
+	}
 	config.Wrap(func(next http.RoundTripper) http.RoundTripper { return readPrinter{next} })
 	client := clientv1.NewForConfigOrDie(config).RESTClient()
-	namespace := os.Getenv("NAMESPACE")
 	sources := map[runtime.Object]*cache.ListWatch{
 		&corev1.ConfigMap{}:      cache.NewListWatchFromClient(client, "configmaps", namespace, fields.Everything()),
 		&corev1.ServiceAccount{}: cache.NewListWatchFromClient(client, "serviceaccounts", namespace, fields.Everything()),
