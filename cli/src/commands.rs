@@ -1,6 +1,7 @@
 //! The subcommands of `weir`, one module each.
 
 pub(crate) mod advise;
+pub(crate) mod audit_pipe;
 pub(crate) mod bench;
 pub(crate) mod certs;
 pub(crate) mod completion;

@@ -30,6 +30,7 @@ use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
+use tokio::runtime::Builder;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -73,6 +74,8 @@ enum Command {
     Certs(commands::certs::CertsArguments),
     /// Print the ClusterRoles that weir's own identity needs.
     Rbac(commands::rbac::RbacArguments),
+    /// Copy the audit events of another weir from a named pipe to standard output.
+    AuditPipe(commands::audit_pipe::AuditPipeArguments),
     /// Load any Kubernetes API endpoint, and measure and check its responses.
     Bench(Box<commands::bench::BenchArguments>),
     /// Print the script that completes commands and flags in a shell.
@@ -85,7 +88,12 @@ fn main() -> ExitCode {
         Ok(Arguments { command }) => command,
         Err(error) => return reject(&error),
     };
-    let result = process::block_on(async move {
+    // The copy needs no worker threads, of which a large node would give its small container hundreds.
+    let mut runtime = match command {
+        Command::AuditPipe(_) => Builder::new_current_thread(),
+        _ => Builder::new_multi_thread(),
+    };
+    let result = process::block_on(&mut runtime, async move {
         match command {
             Command::Serve(arguments) => commands::serve::serve(*arguments).await,
             Command::Status(arguments) => commands::status::status(&arguments).await,
@@ -97,6 +105,7 @@ fn main() -> ExitCode {
             Command::Proxy(arguments) => commands::proxy::proxy(*arguments).await,
             Command::Certs(arguments) => commands::certs::certs(&arguments),
             Command::Rbac(arguments) => commands::rbac::rbac(arguments).await,
+            Command::AuditPipe(arguments) => commands::audit_pipe::audit_pipe(&arguments).await,
             Command::Dev(arguments) => commands::dev::dev(*arguments).await,
             Command::Bench(arguments) => commands::bench::bench(*arguments).await,
             Command::Completion(arguments) => {

@@ -56,10 +56,13 @@ pub(crate) struct ClientDrain {
     pub(crate) duration: Duration,
 }
 
-/// Runs a command on a runtime with one thread per core. Blocking tasks are not awaited at exit, because a
-/// read of stdin or a write to a pipe may never return.
-pub(crate) fn block_on(command: impl Future<Output = Result<(), CliError>>) -> Result<(), CliError> {
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
+/// Runs a command on a new runtime. Blocking tasks are not awaited at exit, because a read of stdin or a write
+/// to a pipe may never return.
+pub(crate) fn block_on(
+    runtime: &mut tokio::runtime::Builder,
+    command: impl Future<Output = Result<(), CliError>>,
+) -> Result<(), CliError> {
+    let runtime = runtime.enable_all().build();
     let runtime = runtime.map_err(|error| CliError::failed("start the runtime", error))?;
     let result = runtime.block_on(command);
     runtime.shutdown_background();

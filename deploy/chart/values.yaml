@@ -119,9 +119,17 @@ forwarder:
 # --upstream in extraArgs takes precedence.
 discoverApiservers: true
 
-# Writes an audit event to the pod's log for each read from a mirror, except those of kubelets and kube-proxy for resources other
-# than Secrets. false sets --no-default-audit.
+# Writes an audit event for each read from a mirror, except those of kubelets and kube-proxy for resources other than Secrets.
+# false sets --no-default-audit.
 defaultAudit: true
+
+# Where the audit events go. If `mirror` or `preload` names Secrets, set `sink`, or set defaultAudit to false.
+audit:
+  # container: the log of the container `audit` in each pod that serves clients. Its readers see the names of the objects that
+  # clients read, in all namespaces. webhook: see below. Empty means container, unless extraArgs names a file or a webhook.
+  sink: ""
+  # With webhook: a Secret whose key `kubeconfig` describes the webhook, as for the apiserver's --audit-webhook-config-file.
+  webhookSecret: ""
 
 localAuthorization:
   # Lets weir decide most reads without an access review. It may then read /flagz and all service accounts.

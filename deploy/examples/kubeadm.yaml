@@ -29,7 +29,7 @@ pods:
     - {key: node-role.kubernetes.io/control-plane, operator: Exists, effect: NoSchedule}
 
 # Kubelets read protobuf. The forwarder adds what kube-proxy reads.
-# Before you add secrets:protobuf, read "Mirrored Secrets" in docs/design/security.md.
+# Before you add secrets:protobuf, read "Mirrored Secrets" in docs/design/security.md, and choose audit.sink.
 preload:
   - pods:protobuf
   - configmaps:protobuf

@@ -14,14 +14,14 @@ use crate::dev::Running;
 use crate::drain::until;
 use crate::repeats::get_authorized;
 
-async fn connect(kubeconfig: &Path, lifecycle: &Lifecycle) -> Connection {
+pub(crate) async fn connect(kubeconfig: &Path, lifecycle: &Lifecycle) -> Connection {
     let origin = Origin::Kubeconfig { path: Some(kubeconfig.to_owned()), context: None };
     let weir = Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, lifecycle).await.unwrap();
     weir.instances()[0].connect(Role::Feed).await.unwrap()
 }
 
 /// Lists a resource, and returns who has answered.
-async fn list(connection: &Connection, resource: &str) -> HeaderValue {
+pub(crate) async fn list(connection: &Connection, resource: &str) -> HeaderValue {
     let response = get_authorized(connection, &format!("/api/v1/{resource}?resourceVersion=0")).await;
     let answered_by = response.headers()["weir-answered-by"].clone();
     response.into_body().collect().await.unwrap();
@@ -38,7 +38,7 @@ async fn read_both(kubeconfig: &Path) {
     lifecycle.stop(StopCause::Requested);
 }
 
-fn serve(cluster: &Cluster, name: &str, more: &[&str]) -> Running {
+pub(crate) fn serve(cluster: &Cluster, name: &str, more: &[&str]) -> Running {
     let kubeconfig = cluster.kubeconfig();
     let flags = ["--kubeconfig", &kubeconfig, "--mirror", "configmaps,secrets", "--drain", "1s"];
     Running::run("serve", name, &[&flags[..], more].concat())

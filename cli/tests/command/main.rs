@@ -6,6 +6,9 @@ mod advise;
 #[cfg(test)]
 mod audit;
 #[cfg(test)]
+#[cfg(target_os = "linux")]
+mod audit_pipe;
+#[cfg(test)]
 mod bench;
 #[cfg(test)]
 mod canaries;

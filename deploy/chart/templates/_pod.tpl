@@ -14,6 +14,20 @@
 - --peer-key=/etc/weir/peer/tls.key
 {{- end }}
 
+{{/* A container's image. Takes $. */}}
+{{- define "weir.image" -}}
+image: {{ printf "%s:%s" .Values.image.repository (include "weir.imageTag" .) | quote }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+{{- end }}
+
+{{- define "weir.confinement" -}}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: ["ALL"]
+{{- end }}
+
 {{/*
 A pod template. Takes a dict:
   root       $
@@ -21,6 +35,7 @@ A pod template. Takes a dict:
   selector   the labels that select the workload's pods, as YAML
   args       the subcommand and the flags that are particular to it
   secrets    the Secrets to mount, by their directory under /etc/weir
+  auditSink  optional; with `container`, the pod has the container `audit`
 */}}
 {{- define "weir.pod" -}}
 {{- $values := .root.Values }}
@@ -41,6 +56,8 @@ A pod template. Takes a dict:
 {{- if and $values.ticks.enabled (ne .component "proxy") }}
 {{- $args = append $args (print "--tick=" .root.Release.Namespace) }}
 {{- end }}
+{{- $hasAuditContainer := eq (toString .auditSink) "container" }}
+{{- $annotations := $hasAuditContainer | ternary (dict "kubectl.kubernetes.io/default-container" "weir") dict }}
 {{- include "weir.validateExtraArgs" (dict "component" .component "args" $args "extra" $own.extraArgs) -}}
 metadata:
   labels:
@@ -48,7 +65,7 @@ metadata:
     {{- with $values.pods.labels }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
-  {{- with $values.pods.annotations }}
+  {{- with merge (dict) $values.pods.annotations $annotations }}
   annotations:
     {{- toYaml . | nindent 4 }}
   {{- end }}
@@ -111,10 +128,13 @@ spec:
       - name: net.ipv4.ip_unprivileged_port_start
         value: {{ quote $port }}
     {{- end }}
+  {{- if $hasAuditContainer }}
+  initContainers:
+    {{- include "weir.auditContainer" .root | nindent 4 }}
+  {{- end }}
   containers:
     - name: weir
-      image: {{ printf "%s:%s" $values.image.repository (include "weir.imageTag" .root) | quote }}
-      imagePullPolicy: {{ $values.image.pullPolicy }}
+      {{- include "weir.image" .root | nindent 6 }}
       args:
         {{- concat $args $own.extraArgs | toYaml | nindent 8 }}
       {{- if or $isShard $values.pods.extraEnv }}
@@ -166,11 +186,7 @@ spec:
           memory: {{ $own.memory }}
         limits:
           memory: {{ $own.memory }}
-      securityContext:
-        allowPrivilegeEscalation: false
-        readOnlyRootFilesystem: true
-        capabilities:
-          drop: ["ALL"]
+      {{- include "weir.confinement" . | nindent 6 }}
       # Without subPath, so that renewed certificates reach the pod, where weir reloads them.
       volumeMounts:
         {{- range $directory, $_ := .secrets }}

@@ -44,9 +44,10 @@ SIGTERM, and the rest of the delay is for the change to reach every node. A preS
 {{- if ne $authorizers "auto" }}
 {{- $args = append $args (print "--upstream-authorizers=" $authorizers) }}
 {{- end }}
-{{- /* The values that `helm upgrade --reuse-values` keeps may lack this key. */}}
-{{- if eq (toString .Values.defaultAudit) "false" }}
-{{- $args = append $args "--no-default-audit" }}
+{{- $audit := include "weir.audit" (list . $component) | fromYaml }}
+{{- $args = concat $args $audit.args }}
+{{- if eq $audit.sink "webhook" }}
+{{- $_ := set $secrets "audit-webhook" .Values.audit.webhookSecret }}
 {{- end }}
 {{- /* These pods have no clients before the next upgrade, and must keep the mirrors of their siblings until then. */}}
 {{- if and (ne $component $serving) (not (regexMatch "(^| )--idle[= ]" (join " " $own.extraArgs))) }}
@@ -68,7 +69,7 @@ spec:
     matchLabels:
       {{- $selector | nindent 6 }}
   template:
-    {{- include "weir.pod" (dict "root" . "component" $component "selector" $selector "args" $args "secrets" $secrets) | nindent 4 }}
+    {{- include "weir.pod" (dict "root" . "component" $component "selector" $selector "args" $args "secrets" $secrets "auditSink" $audit.sink) | nindent 4 }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

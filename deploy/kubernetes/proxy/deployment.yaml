@@ -41,6 +41,8 @@ spec:
       labels:
         app.kubernetes.io/name: weir
         app.kubernetes.io/component: proxy
+      annotations:
+        kubectl.kubernetes.io/default-container: weir
     spec:
       serviceAccountName: weir-proxy
       automountServiceAccountToken: true
@@ -79,6 +81,30 @@ spec:
         fsGroup: 65532
         seccompProfile:
           type: RuntimeDefault
+      initContainers:
+        # A sidecar: the kubelet starts it before weir, and stops it after weir's last event.
+        - name: audit
+          restartPolicy: Always
+          image: "weir:0.7.0"
+          imagePullPolicy: IfNotPresent
+          args: [audit-pipe, /dev/shm/weir-audit]
+          # weir starts after this hook, so it finds the pipe and creates no file in its place.
+          lifecycle:
+            postStart:
+              exec:
+                command: [weir, audit-pipe, --create-only, /dev/shm/weir-audit]
+          # Most of the memory is for the runtime, while it starts the hook.
+          resources:
+            requests:
+              cpu: 10m
+              memory: 64Mi
+            limits:
+              memory: 64Mi
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: ["ALL"]
       containers:
         - name: weir
           image: "weir:0.7.0"
@@ -96,6 +122,8 @@ spec:
             - --peer-ca=/etc/weir/peer/ca.crt
             - --peer-cert=/etc/weir/peer/tls.crt
             - --peer-key=/etc/weir/peer/tls.key
+            - --audit-log-path=/dev/shm/weir-audit
+            - --audit=
             - --admin=:9090
             - --in-cluster
             - --discover-apiservers

@@ -6,6 +6,8 @@
 //!
 //! The file is not synced to disk before each response, since the apiserver does not do that either.
 
+mod pipe;
+
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
@@ -16,6 +18,7 @@ use bytes::Bytes;
 use tokio_util::sync::CancellationToken;
 use weir_daemon::Destination;
 
+use self::pipe::{Pipe, is_pipe};
 use super::event::timestamp;
 use super::sink::{Source, Writer};
 
@@ -39,6 +42,9 @@ pub enum FileError {
     /// Appending failed.
     #[error("write the file")]
     Write(#[source] io::Error),
+    /// No process reads the pipe.
+    #[error("the pipe has no reader")]
+    NoReader,
     /// Rotation failed.
     #[error("rotate the file")]
     Rotate(#[source] io::Error),
@@ -47,11 +53,20 @@ pub enum FileError {
     Interrupted(#[from] tokio::task::JoinError),
 }
 
-/// The audit log writer. It closes the file after a failure and reopens it on the next write.
+/// The audit log writer. It closes a file after a failure and reopens it on the next write.
 #[derive(Debug)]
 pub struct LogFile {
     options: FileOptions,
+    target: Target,
     open: Option<OpenFile>,
+    pipe: Option<Pipe>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Target {
+    Stdout,
+    Pipe,
+    File,
 }
 
 #[derive(Debug)]
@@ -61,19 +76,31 @@ struct OpenFile {
 }
 
 impl LogFile {
-    /// Opens the file for appending.
+    /// Opens the file for appending. A pipe need not have a reader yet.
     pub fn open(mut options: FileOptions) -> Result<Self, FileError> {
-        match Destination::of(&options.path).map_err(FileError::Open)? {
-            Destination::Stdout => options.path = "-".into(),
-            Destination::Stderr | Destination::Special => options.max_bytes = u64::MAX,
-            // A rotation renames the file, and not a link to it.
-            Destination::Regular(path) => options.path = path,
+        let target = match Destination::of(&options.path).map_err(FileError::Open)? {
+            Destination::Stdout => Target::Stdout,
+            Destination::Special if is_pipe(&options.path) => Target::Pipe,
+            Destination::Stderr | Destination::Special => {
+                options.max_bytes = u64::MAX;
+                Target::File
+            }
+            Destination::Regular(path) => {
+                // A rotation renames the file, and not a link to it.
+                options.path = path;
+                Target::File
+            }
+        };
+        let mut file = Self { options, target, open: None, pipe: None };
+        let opened = match target {
+            Target::Stdout => Ok(()),
+            Target::Pipe => file.ensure_pipe().map(drop),
+            Target::File => file.ensure_open().map(drop),
+        };
+        match opened {
+            Ok(()) | Err(FileError::NoReader) => Ok(file),
+            Err(error) => Err(error),
         }
-        let mut file = Self { options, open: None };
-        if !file.is_stdout() {
-            file.ensure_open()?;
-        }
-        Ok(file)
     }
 
     /// Writes events until `stop` is cancelled, then flushes the queue.
@@ -81,14 +108,11 @@ impl LogFile {
         source.write_to(self, stop).await;
     }
 
-    fn is_stdout(&self) -> bool {
-        self.options.path == Path::new("-")
-    }
-
     /// Appends lines. Returns the number written, and the error that stopped it, if any.
     fn append(&mut self, lines: &[Bytes]) -> (usize, Result<(), FileError>) {
         // Reopen a file that was deleted, since writes to it would be lost.
         self.open.take_if(|open| open.file.metadata().is_ok_and(|metadata| metadata.nlink() == 0));
+        self.pipe.take_if(|pipe| pipe.is_deleted());
         for (count, line) in lines.iter().enumerate() {
             if let Err(error) = self.append_one(line) {
                 self.open = None;
@@ -99,10 +123,20 @@ impl LogFile {
     }
 
     fn append_one(&mut self, line: &Bytes) -> Result<(), FileError> {
-        if self.is_stdout() {
+        match self.target {
             // One write under the lock of stdout, which flushes at the line's end.
-            return io::stdout().write_all(&[line, &b"\n"[..]].concat()).map_err(FileError::Write);
+            Target::Stdout => io::stdout().write_all(&[line, &b"\n"[..]].concat()).map_err(FileError::Write),
+            Target::Pipe => self.ensure_pipe()?.append(line),
+            Target::File => self.append_to_file(line),
         }
+    }
+
+    fn ensure_pipe(&mut self) -> Result<&mut Pipe, FileError> {
+        let pipe = self.pipe.take().map_or_else(|| Pipe::open(&self.options.path), Ok)?;
+        Ok(self.pipe.insert(pipe))
+    }
+
+    fn append_to_file(&mut self, line: &Bytes) -> Result<(), FileError> {
         let added = line.len() as u64 + 1;
         let length = self.ensure_open()?.length;
         if length > 0 && length + added > self.options.max_bytes {
@@ -162,7 +196,12 @@ impl Writer for LogFile {
 
     /// Writes on a blocking thread.
     async fn write(&mut self, lines: &[Bytes]) -> (usize, Result<(), FileError>) {
-        let mut file = Self { options: self.options.clone(), open: self.open.take() };
+        let mut file = Self {
+            options: self.options.clone(),
+            target: self.target,
+            open: self.open.take(),
+            pipe: self.pipe.take(),
+        };
         let lines = lines.to_vec();
         let appended = tokio::task::spawn_blocking(move || {
             let appended = file.append(&lines);
@@ -216,7 +255,10 @@ fn backups(path: &Path) -> io::Result<Vec<PathBuf>> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Read;
     use std::time::Duration;
+
+    use rustix::fs::{Mode, OFlags};
 
     use super::*;
     use crate::audit::Sink;
@@ -281,15 +323,43 @@ mod tests {
         assert_eq!(backups(&directory.0.join("real.log")).unwrap().len(), 1);
     }
 
+    /// Opens a pipe for blocking reads, without waiting for a writer.
+    fn open_reader(path: &Path) -> File {
+        let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        let reader = rustix::fs::open(path, flags, Mode::empty()).unwrap();
+        rustix::fs::fcntl_setfl(&reader, OFlags::empty()).unwrap();
+        reader.into()
+    }
+
+    /// One test, since the child of another test's `mkfifo` would hold a copy of a reader for a moment.
     #[test]
-    fn a_pipe_is_not_rotated() {
+    fn a_pipe_is_not_rotated_and_loses_no_byte_between_its_readers() {
         let directory = Directory::new("pipe");
         let options = directory.options(2);
-        assert!(std::process::Command::new("mkfifo").arg(&options.path).status().unwrap().success());
-        let path = options.path.clone();
-        let reader = std::thread::spawn(move || std::fs::read_to_string(path).unwrap());
-        LogFile::open(options).unwrap().append(&lines(&["a", "b"])).1.unwrap();
-        assert_eq!(reader.join().unwrap(), "a\nb\n");
+        let path = &options.path;
+        assert!(std::process::Command::new("mkfifo").arg(path).status().unwrap().success());
+        let mut file = LogFile::open(options.clone()).unwrap();
+        assert!(matches!(file.append(&lines(&["a"])), (0, Err(FileError::NoReader))));
+
+        // The first reader leaves within a line that is longer than the pipe.
+        let long = "x".repeat(4 << 20);
+        let batch = [Bytes::from("a"), Bytes::from(long.clone()), Bytes::from("b")];
+        let mut first = open_reader(path);
+        file.append(&batch[..1]).1.unwrap();
+        let first = std::thread::spawn(move || {
+            let mut start = [0; 3];
+            first.read_exact(&mut start).unwrap();
+            start
+        });
+        assert!(matches!(file.append(&batch[1..]), (0, Err(FileError::NoReader))));
+        assert_eq!(&first.join().unwrap(), b"a\nx");
+
+        let second = open_reader(path);
+        let second = std::thread::spawn(move || io::read_to_string(second).unwrap());
+        file.append(&batch[1..]).1.unwrap();
+        drop(file);
+        let is_the_rest = second.join().unwrap() == format!("{}\nb\n", &long[1..]);
+        assert!(is_the_rest);
     }
 
     #[test]

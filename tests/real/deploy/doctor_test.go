@@ -27,7 +27,7 @@ func TestDoctorsCommandAddsACustomResourceAndKeepsTheOthers(t *testing.T) {
 	p := must(started())(t)
 	p.mustRun(t, sluices, "kubectl", "create", "--validate=false", "--filename=-")
 	m := p.install(t, "advised", sharded, "--set=shard.count=1,shard.replicas=1,routing.enabled=false,shard.extraArgs={--memory-limit=1Gi}",
-		"--set=preload={secrets},onDemand.extraResources={*.all.test,tanks.weir.test}")
+		"--set=preload={secrets},audit.sink=container,onDemand.extraResources={*.all.test,tanks.weir.test}")
 	p.awaitRoles(t, m)
 	s := p.start(t, m)
 	weir := adminAt(t, forward(t, s.server, named[corev1.Secret](t, m, "weir-serving-tls").Data["ca.crt"]))

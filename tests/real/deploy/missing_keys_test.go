@@ -21,7 +21,8 @@ const (
 
 var (
 	// optionalKeys are set for one upgrade and then removed, or mean their default when absent.
-	optionalKeys = []string{"transition", "transition.keepTopology", "transition.keepShardCount", "routing.allowLockoutInRevision", "defaultAudit", "onDemand.events"}
+	optionalKeys = []string{"transition", "transition.keepTopology", "transition.keepShardCount", "routing.allowLockoutInRevision", "defaultAudit", "onDemand.events",
+		"audit", "audit.sink", "audit.webhookSecret"}
 	// labelKeys hold labels, whose defaults a user removes with null.
 	labelKeys = []string{"pods.nodeSelector", "monitoring.dashboard.labels"}
 )

@@ -24,7 +24,7 @@ func TestInstallationsAreCoherent(t *testing.T) {
 	checks := map[string]func(*testing.T, manifests){
 		"selectors": checkSelectors, "budgets": checkBudgets, "rollout": checkRollout, "probes": checkProbes,
 		"resources": checkResources, "confinement": checkConfinement, "network": checkNetworkPolicies,
-		"service": checkService, "image": checkImage,
+		"service": checkService, "image": checkImage, "audit": checkAuditContainer,
 	}
 	for installation, m := range map[string]manifests{"plain": plain(t), "default": render(t, namespace)} {
 		for name, check := range checks {

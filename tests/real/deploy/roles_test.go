@@ -67,8 +67,8 @@ func TestRolesAreThoseOfWeirRBAC(t *testing.T) {
 	}{
 		"plain":   {plain(t), "weir:weir-shard", "weir:weir-proxy", mirrorable(t, plain(t))},
 		"default": {render(t, namespace), "weir:weir", "weir:weir", mirrorable(t, plain(t))},
-		"preload": {render(t, namespace, "--set=mirror={pods},preload={secrets:json}"), "weir:weir", "weir:weir", []string{"pods", "secrets"}},
-		"mirror":  {render(t, namespace, "--set=mirror={"+strings.Join(listed, ",")+"}"), "weir:weir", "weir:weir", listed},
+		"preload": {render(t, namespace, "--set=mirror={pods},preload={secrets:json},audit.sink=container"), "weir:weir", "weir:weir", []string{"pods", "secrets"}},
+		"mirror":  {render(t, namespace, "--set=audit.sink=container,mirror={"+strings.Join(listed, ",")+"}"), "weir:weir", "weir:weir", listed},
 	} {
 		wanted := grants(t, weirRBAC(t, "--tokens-only", "--local-authorization", "--service-account", c.reader, "--proxy-service-account", c.proxy))
 		for grant := range grants(t, weirRBAC(t, "--mirror", strings.Join(c.mirror, ","), "--service-account", c.reader)) {

@@ -33,7 +33,7 @@ func testCrashing(t *testing.T, r release) {
 	// The agent exits when it gets weir's arguments. A pod's image can change in place, so no rollout protects weir.
 	servers := r.servers(t)
 	for _, pod := range servers {
-		sh(t, "kubectl --namespace weir set image pod/"+pod.Name+" '*="+agentImage+"'")
+		sh(t, "kubectl --namespace weir set image pod/"+pod.Name+" 'weir="+agentImage+"'")
 		t.Cleanup(func() { sh(t, "kubectl --namespace weir delete pod "+pod.Name) })
 	}
 	for _, pod := range servers {

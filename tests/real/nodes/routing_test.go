@@ -28,6 +28,7 @@ func TestRouting(t *testing.T) {
 				{"outage", testOutageOfTheAPIServer},
 				{"killed", testKilledPods},
 				{"alone", testRestartOfTheOnlyServer},
+				{"audit", testAuditContainer},
 				{"zero", testScaledToZero},
 				{"crashing", testCrashing},
 				{"uninstalled", testUninstalled},

@@ -4,6 +4,8 @@ image:
   tag: 20261227
   pullSecrets: [pull]
 preload: ["secrets:protobuf", nodes]
+audit:
+  sink: container
 routing:
   enabled: true
   clusterDomain: cluster.test

@@ -23,7 +23,10 @@ import (
 	"weir.dev/tests/real/internal/cluster"
 )
 
-const serviceAccountDir = "/var/run/secrets/kubernetes.io/serviceaccount"
+const (
+	serviceAccountDir = "/var/run/secrets/kubernetes.io/serviceaccount"
+	sharedMemoryDir   = "/dev/shm"
+)
 
 // Path returns the local path of a file in the container.
 func (p *Pod) Path(path string) string { return filepath.Join(p.dir, path) }
@@ -31,7 +34,9 @@ func (p *Pod) Path(path string) string { return filepath.Join(p.dir, path) }
 // mountVolumes writes the container's volumes, and returns the translation of their mount paths.
 func (p *Pod) mountVolumes(t testing.TB, c *cluster.Cluster) *strings.Replacer {
 	t.Helper()
-	var paths []string
+	// Each pod has its own. No sidecar runs here, so weir writes its audit events to a file in place of their pipe.
+	p.write(t, sharedMemoryDir, nil)
+	paths := []string{sharedMemoryDir, p.Path(sharedMemoryDir)}
 	for _, mount := range p.Container.VolumeMounts {
 		at := slices.IndexFunc(p.Template.Spec.Volumes, func(volume corev1.Volume) bool { return volume.Name == mount.Name })
 		if at < 0 || mount.SubPath != "" {

@@ -63,18 +63,20 @@ fn reasons(unready: &[&Value], warnings: &[Value]) -> Vec<String> {
 
 /// The reason why a container of the pod cannot start, or has ended.
 fn failure(pod: &Value) -> Option<String> {
-    containers(pod).find_map(|container| {
-        let state = &container["state"];
-        if let Some(ended) = state.get("terminated").filter(|ended| ended["exitCode"] != 0) {
-            return Some(exit(ended));
+    containers(pod).find_map(container_failure)
+}
+
+fn container_failure(container: &Value) -> Option<String> {
+    let state = &container["state"];
+    if let Some(ended) = state.get("terminated").filter(|ended| ended["exitCode"] != 0) {
+        return Some(exit(ended));
+    }
+    let waiting = state.get("waiting").filter(|waiting| !STARTING.contains(&text(&waiting["reason"])))?;
+    Some(match container["lastState"].get("terminated") {
+        Some(ended) if waiting["reason"] == "CrashLoopBackOff" => {
+            format!("CrashLoopBackOff after {}", exit(ended))
         }
-        let waiting = state.get("waiting").filter(|waiting| !STARTING.contains(&text(&waiting["reason"])))?;
-        Some(match container["lastState"].get("terminated") {
-            Some(ended) if waiting["reason"] == "CrashLoopBackOff" => {
-                format!("CrashLoopBackOff after {}", exit(ended))
-            }
-            _ => quote(waiting),
-        })
+        _ => quote(waiting),
     })
 }
 
@@ -92,12 +94,17 @@ fn remedy(workload: &Workload, pod: Option<&Value>) -> String {
         );
     };
     let name = objects::name(pod);
-    let has = |wanted: fn(&Value) -> bool| containers(pod).any(wanted);
-    if has(|container| text(&container["state"]["waiting"]["reason"]).contains("Image")) {
+    // If no container has failed, the last one matters: weir's own, which starts after that of its audit events.
+    let failed = containers(pod).find(|container| container_failure(container).is_some());
+    let Some(container) = failed.or_else(|| containers(pod).last()) else {
+        return format!("{kubectl} describe pod {name}");
+    };
+    let waiting = &container["state"]["waiting"];
+    if text(&waiting["reason"]).contains("Image") {
         "set image.repository and image.tag to an image that the nodes can pull, and image.pullSecrets for a login"
             .to_owned()
-    } else if has(|container| container["state"]["waiting"].is_null() || container["restartCount"] != 0) {
-        format!("{kubectl} logs {name}")
+    } else if waiting.is_null() || container["restartCount"] != 0 {
+        format!("{kubectl} logs {name} --container {}", text(&container["name"]))
     } else {
         format!("{kubectl} describe pod {name}")
     }
@@ -156,13 +163,19 @@ mod tests {
         let waiting = |reason: &str, last: Value| {
             let restarts = u8::from(!last.is_null());
             let state = json!({"waiting": {"reason": reason, "message": "why"}});
-            json!({"containerStatuses": [{"state": state, "lastState": last, "restartCount": restarts}]})
+            json!({"containerStatuses": [{"name": "weir", "state": state, "lastState": last, "restartCount": restarts}]})
         };
         let ready = &json!({"conditions": [{"type": "Ready", "status": "True"}]});
         let pulling = &waiting("ImagePullBackOff", Value::Null);
         let creating = &waiting("ContainerCreating", Value::Null);
         let killed = json!({"terminated": {"reason": "OOMKilled", "exitCode": 137}});
         let crashing = &waiting("CrashLoopBackOff", killed);
+        let running = json!({"running": {}});
+        let ended = json!({"terminated": {"reason": "Error", "exitCode": 1}});
+        let beside = |status: &Value, state: &Value| {
+            let audit = json!({"name": "audit", "state": state, "restartCount": 0});
+            json!({"initContainerStatuses": [audit], "containerStatuses": status["containerStatuses"]})
+        };
         let pending =
             &json!({"conditions": [{"type": "PodScheduled", "status": "False", "reason": "Unschedulable"}]});
         for (pods, start, part) in [
@@ -176,8 +189,10 @@ mod tests {
             (
                 vec![ready, crashing],
                 "×",
-                "after OOMKilled with exit code 137\n    remedy: kubectl --namespace gate logs p1",
+                "after OOMKilled with exit code 137\n    remedy: kubectl --namespace gate logs p1 --container weir",
             ),
+            (vec![&beside(creating, &running)], "×", "remedy: kubectl --namespace gate describe pod p0"),
+            (vec![&beside(creating, &ended)], "×", "gate logs p0 --container audit"),
             (
                 vec![ready, creating],
                 "‼ only 1 of 2",
