@@ -470,7 +470,7 @@ pub struct Prove {
     pub part: ::core::option::Option<Scope>,
     /// Whether the feed should compare its subscribers' bytes with upstream's, as after a new release.
     #[prost(bool, tag = "10")]
-    pub doubts_bytes: bool,
+    pub compares_bytes: bool,
 }
 /// The result of one upstream probe that was sent after the request arrived. It advances no frontier.
 #[derive(Clone, PartialEq, ::prost::Message)]

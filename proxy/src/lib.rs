@@ -73,6 +73,7 @@ pub use metrics::{MirrorMetrics, PeerMetrics, ReplicaMetrics};
 pub use mirror::Mirror;
 pub use mirror::compaction::COMPACTION_INTERVAL;
 pub use mirror::consistency::CHECK_INTERVAL;
+pub use mirror::feed::Feed;
 pub use mirror::fleets::{Fleets, Reader};
 pub use mirror::local_replicas::LocalReplicaOptions;
 pub use mirror::options::{IDLE_TIMEOUT, MirrorOptions};

@@ -44,7 +44,7 @@ pub use feed::freshness::differences::Differences;
 pub use feed::freshness::scope::{Detail, ScopeContent, ScopeEntry};
 pub use feed::freshness::tick::{TICK_NAME, TickNamespace};
 pub use feed::gap::Gap;
-pub use feed::handle::FeedHandle;
+pub use feed::handle::{FeedHandle, MIN_SAMPLE_INTERVAL};
 pub use feed::metrics::FeedMetrics;
 pub use feed::request::{RequestError, get_as, get_json};
 pub use feed::ring::{

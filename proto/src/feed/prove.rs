@@ -32,7 +32,7 @@ pub struct Prove {
     /// The part of the content to return; `None` for all of it.
     pub part: Option<Scope>,
     /// Whether the feed should compare its subscribers' bytes with upstream's.
-    pub doubts_bytes: bool,
+    pub compares_bytes: bool,
 }
 
 /// The result of one upstream probe that was sent after the request arrived.
@@ -75,7 +75,7 @@ impl Prove {
             invalid_history: None,
             wants_tick: false,
             part: None,
-            doubts_bytes: false,
+            compares_bytes: false,
         }
     }
 }
@@ -91,7 +91,7 @@ impl From<&Prove> for wire::Prove {
             invalid_history,
             wants_tick,
             part,
-            doubts_bytes,
+            compares_bytes,
         } = prove;
         Self {
             hello: Some(ProtocolRange::OURS.hello()),
@@ -103,7 +103,7 @@ impl From<&Prove> for wire::Prove {
             invalid_history: invalid_history.map(History::get),
             wants_tick: *wants_tick,
             part: part.as_ref().map(Into::into),
-            doubts_bytes: *doubts_bytes,
+            compares_bytes: *compares_bytes,
         }
     }
 }
@@ -122,7 +122,7 @@ impl TryFrom<wire::Prove> for Prove {
             invalid_history: prove.invalid_history.map(History::new),
             wants_tick: prove.wants_tick,
             part: prove.part.map(TryInto::try_into).transpose()?,
-            doubts_bytes: prove.doubts_bytes,
+            compares_bytes: prove.compares_bytes,
         })
     }
 }

@@ -76,7 +76,7 @@ fn feed() -> BoxedStrategy<AnyMessage> {
         |(
             mirror,
             scope,
-            [wants_entries, wants_catch_up, wants_digests, wants_tick, doubts_bytes],
+            [wants_entries, wants_catch_up, wants_digests, wants_tick, compares_bytes],
             invalid_history,
             part,
         )| Prove {
@@ -88,7 +88,7 @@ fn feed() -> BoxedStrategy<AnyMessage> {
             invalid_history,
             wants_tick,
             part,
-            doubts_bytes,
+            compares_bytes,
         },
     );
     let entry = (key(), ".{1,9}", version(), option::of(any::<u64>()))

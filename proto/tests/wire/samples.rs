@@ -185,7 +185,7 @@ fn feed() -> Vec<AnyMessage> {
         AnyMessage::Prove(invalidating),
         AnyMessage::Prove(with_tick),
         AnyMessage::Prove(partial),
-        AnyMessage::Prove(Prove { doubts_bytes: true, ..Prove::revision(pods()) }),
+        AnyMessage::Prove(Prove { compares_bytes: true, ..Prove::revision(pods()) }),
         proof(None),
         proof(entry(None)),
         proof(entry(Some(0x0123_4567_89ab_cdef))),

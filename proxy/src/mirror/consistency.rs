@@ -14,7 +14,7 @@
 //! client's revision, which is past the missed event. The client gets 410, and lists again.
 
 pub(crate) mod counts;
-mod defaults;
+pub(super) mod defaults;
 mod sampling;
 pub(super) mod suspension;
 
@@ -40,8 +40,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(300);
 /// The minimum delay before a check that a mismatch triggers. On a busy mirror, every other comparison
 /// reports one.
 const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// The timeout for the mirror to reach the list's revision.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
+/// The timeout for the mirror to reach the list's revision, and for a sample of built-in objects.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 /// The polling interval while nodes drop an invalidated history.
 const REBUILD_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -76,8 +76,6 @@ pub(super) struct ConsistencyChecker<'a> {
     suspension: Suspension<'a>,
     /// The time from which the next periodic check is due.
     next_check: Instant,
-    /// The scope in which the last check found other bytes of built-in objects.
-    doubted_scope: Option<Scope>,
 }
 
 /// Counts the objects in `part` that differ between upstream's `content` and the mirror at `at`. `None` if the
@@ -120,7 +118,6 @@ impl<'a> ConsistencyChecker<'a> {
             counts,
             suspension,
             next_check: after_about(interval),
-            doubted_scope: None,
         }
     }
 
@@ -162,10 +159,7 @@ impl<'a> ConsistencyChecker<'a> {
             result = result.max(self.check(&sample).await);
         }
         match result {
-            CheckResult::Equal => {
-                self.suspension.on_success();
-                Box::pin(self.check_defaults()).await;
-            }
+            CheckResult::Equal => self.suspension.on_success(),
             // etcd has compacted the position of a quiet mirror of Events, which lists again at its watch's renewal.
             CheckResult::Unknown if self.mirror.is_events() => {}
             CheckResult::Unknown => {
@@ -173,7 +167,7 @@ impl<'a> ConsistencyChecker<'a> {
                 Retried::Comparison.failed_with_delay(&self.mirror.spec().id, &error, RETRY_INTERVAL);
                 self.retry_soon();
             }
-            CheckResult::Different => self.doubted_scope = None,
+            CheckResult::Different => {}
         }
     }
 
@@ -246,7 +240,7 @@ impl<'a> ConsistencyChecker<'a> {
             let _ = mirror.feed().newest(true).await;
             mirror.reached(at).await;
         };
-        timeout(CATCH_UP_TIMEOUT, catch_up).await.ok()?;
+        timeout(CHECK_TIMEOUT, catch_up).await.ok()?;
         let differing = count_differing(mirror, &part, None, at, content).await;
         differing.filter(|_| mirror.shards().history() == Some(*history))
     }

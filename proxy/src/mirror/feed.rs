@@ -143,6 +143,21 @@ impl Feed {
         sources.is_empty()
     }
 
+    /// The current connection of each feed that is verified. It costs upstream nothing.
+    pub(crate) async fn verified_sources(&self) -> Vec<SourceId> {
+        match self {
+            Self::Local(feed) => feed.source().filter(|_| feed.is_verified()).into_iter().collect(),
+            Self::Remote(feed) => {
+                let statuses = feed.peers.feed_statuses(&feed.id).await.into_iter();
+                let sources = statuses.filter_map(|status| match status.state {
+                    FeedState::Verified(verified) => Some(verified.proof.source),
+                    FeedState::Absent | FeedState::Unverified => None,
+                });
+                sources.collect()
+            }
+        }
+    }
+
     /// Upstream's newest revision, probed on the feed's apiserver instance after this call started. `None` if
     /// the probe fails. With `catch_up`, the feed also works to reach that revision.
     pub async fn newest(&self, catch_up: bool) -> Option<ResourceVersion> {
@@ -173,11 +188,11 @@ impl Feed {
         }
     }
 
-    /// Asks each reachable feed to compare the mirror's bytes with upstream's; see [`FeedHandle::doubt_bytes`].
-    pub(crate) async fn doubt_bytes(&self) {
+    /// Asks each reachable feed to compare the mirror's bytes with upstream's; see [`FeedHandle::compare_bytes`].
+    pub(crate) async fn compare_bytes(&self) {
         match self {
-            Self::Local(feed) => feed.doubt_bytes(),
-            Self::Remote(feed) => feed.tell_all(Prove { doubts_bytes: true, ..feed.base_request() }).await,
+            Self::Local(feed) => feed.compare_bytes(),
+            Self::Remote(feed) => feed.tell_all(Prove { compares_bytes: true, ..feed.base_request() }).await,
         }
     }
 

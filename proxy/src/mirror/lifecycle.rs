@@ -24,6 +24,7 @@ use weir_shard_node::{Assembly, TickNamespace, warn_of_forbidden};
 use super::Mirror;
 use super::compaction::CompactionEstimate;
 use super::consistency::ConsistencyChecker;
+use super::consistency::defaults::check_defaults;
 use super::consistency::suspension::Suspension;
 use super::feed::{Feed, RemoteFeed, any_node_lacks_memory};
 use super::nodes::NodeTracker;
@@ -229,7 +230,8 @@ impl Mirrors {
             entry.state.send_replace(MirrorState::Ready(mirror.clone()));
             OptionFuture::from(gap).await;
         };
-        tokio::join!(mirror.sample_frontier(), checker.run(), ready);
+        let defaults = Box::pin(check_defaults(&mirror, self.options.check_interval));
+        tokio::join!(mirror.sample_frontier(), checker.run(), defaults, ready);
     }
 }
 

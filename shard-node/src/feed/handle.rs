@@ -34,6 +34,9 @@ const RING_CLOCK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the feed waits for the response that starts a catch-up of its own.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The least time between two samples of built-in objects, however many proxies ask for one.
+pub const MIN_SAMPLE_INTERVAL: Duration = Duration::from_secs(300);
+
 /// The first subscriber id that the feed assigns. Lower ids are for callers that choose their own.
 const FIRST_ASSIGNED_ID: u64 = 1 << 32;
 
@@ -57,6 +60,8 @@ pub struct FeedHandle {
     counters: FeedCounters,
     pub(super) health: FeedHealth,
     consistency: Consistency,
+    /// The time from which the next sample of built-in objects may be taken.
+    next_sample: Mutex<Instant>,
     pub(super) definition: Arc<DefinitionCheck>,
     /// Counts the statements with events, so it stays constant while the resource is quiet.
     pub(super) event_batches: AtomicU64,
@@ -86,6 +91,7 @@ impl FeedHandle {
             counters,
             health: FeedHealth::default(),
             consistency: Consistency::default(),
+            next_sample: Mutex::new(Instant::now()),
             definition: Arc::default(),
             event_batches: AtomicU64::new(0),
             statements: AtomicU64::new(0),
@@ -212,13 +218,33 @@ impl FeedHandle {
     }
 
     /// Lists the current content of a scope upstream. That is cheaper for upstream if the scope has about `expected_objects`.
+    /// A sample of built-in objects is refused within [`MIN_SAMPLE_INTERVAL`] of the last one.
     pub async fn scope(
         &self,
         scope: Scope,
         detail: Detail,
         expected_objects: Option<usize>,
     ) -> Option<Arc<ScopeContent>> {
-        self.prove(|| self.probes.scope(scope.clone(), detail, expected_objects)).await
+        let probe = || async {
+            if !self.admits(detail) {
+                return None;
+            }
+            self.probes.scope(scope.clone(), detail, expected_objects).await
+        };
+        self.prove(probe).await
+    }
+
+    /// Whether a scope may be listed now. A sample that is admitted counts as taken.
+    fn admits(&self, detail: Detail) -> bool {
+        if !self.consistency.source.lock().as_ref().is_some_and(|source| detail.is_sample(&source.spec)) {
+            return true;
+        }
+        let mut next_sample = self.next_sample.lock();
+        let is_admitted = *next_sample <= Instant::now();
+        if is_admitted {
+            *next_sample = Instant::now() + MIN_SAMPLE_INTERVAL;
+        }
+        is_admitted
     }
 
     /// The revision of a tick that was sent after this call started; see [`ProbeClient::tick`].

@@ -149,8 +149,8 @@ async fn prove_at(
     if let Some(history) = prove.invalid_history {
         feed.invalidate(history);
     }
-    if prove.doubts_bytes {
-        feed.doubt_bytes();
+    if prove.compares_bytes {
+        feed.compare_bytes();
     }
     if prove.wants_tick {
         return Some(proof(feed.tick().await?, None));

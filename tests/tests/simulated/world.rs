@@ -486,6 +486,13 @@ impl World {
         drop(self.instances[instance].handle.lock().unwrap().take());
     }
 
+    /// Makes both instances send GOAWAY on every connection.
+    pub(crate) fn go_away(&self) {
+        for instance in &self.instances {
+            instance.handle.lock().unwrap().as_ref().unwrap().go_away();
+        }
+    }
+
     /// Holds or releases the access reviews of both instances.
     pub(crate) fn hold_reviews(&self, is_held: bool) {
         for instance in [0, 1] {

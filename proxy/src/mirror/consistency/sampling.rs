@@ -12,6 +12,7 @@ use weir_core::shard_selector::ShardSelector;
 use weir_shard_node::Detail;
 
 use super::{ConsistencyChecker, UpstreamSample};
+use crate::mirror::Mirror;
 
 /// The maximum attempts to find a namespace that is small enough.
 const MAX_ATTEMPTS: usize = 4;
@@ -29,7 +30,9 @@ impl ConsistencyChecker<'_> {
         let history = self.mirror.shards().history()?;
         for detail in details {
             for _ in 0..MAX_ATTEMPTS {
-                let Some(namespace) = self.sample_namespace(detail.max_objects()).await else { break };
+                let Some(namespace) = sample_namespace(&self.mirror, detail.max_objects()).await else {
+                    break;
+                };
                 let scope = Scope { namespace, name: None };
                 if let Some(held) = self.mirror.feed().scope(scope.clone(), *detail).await {
                     return Some(UpstreamSample { history, scope, held, within: None });
@@ -38,26 +41,26 @@ impl ConsistencyChecker<'_> {
         }
         None
     }
+}
 
-    /// Samples a namespace. `Some(None)` means the whole resource, which has at most `max_objects`; `None`
-    /// means that sampling failed.
-    pub(super) async fn sample_namespace(&self, max_objects: usize) -> Option<Option<Arc<str>>> {
-        let shards = self.mirror.shards();
-        let at = self.mirror.newest()?;
-        let all = Arc::new(Interest::all_of(Scope::default()));
-        let count = shards.count_from(&all, at, None, usize::MAX).await.ok()?.objects;
-        if count <= max_objects {
-            return Some(None);
-        }
-        if !self.mirror.spec().is_namespaced {
-            return None;
-        }
-        let interest =
-            Interest::new(Scope::default(), LabelSelector::everything(), Vec::new(), random_range(count));
-        let mut snapshot = shards.snapshot(&Arc::new(interest), at, None).await.ok()?;
-        let sampled: Vec<Arc<Object>> = snapshot.next(1).await.ok()?;
-        Some(Some(sampled.first()?.key().namespace().into()))
+/// Samples a namespace. `Some(None)` means the whole resource, which has at most `max_objects`; `None`
+/// means that sampling failed.
+pub(super) async fn sample_namespace(mirror: &Mirror, max_objects: usize) -> Option<Option<Arc<str>>> {
+    let shards = mirror.shards();
+    let at = mirror.newest()?;
+    let all = Arc::new(Interest::all_of(Scope::default()));
+    let count = shards.count_from(&all, at, None, usize::MAX).await.ok()?.objects;
+    if count <= max_objects {
+        return Some(None);
     }
+    if !mirror.spec().is_namespaced {
+        return None;
+    }
+    let interest =
+        Interest::new(Scope::default(), LabelSelector::everything(), Vec::new(), random_range(count));
+    let mut snapshot = shards.snapshot(&Arc::new(interest), at, None).await.ok()?;
+    let sampled: Vec<Arc<Object>> = snapshot.next(1).await.ok()?;
+    Some(Some(sampled.first()?.key().namespace().into()))
 }
 
 /// A random hash range that is expected to hold `OBJECTS_PER_RANGE` of `count` objects.

@@ -147,7 +147,7 @@ impl Detail {
     }
 
     /// Whether the first page stands for the scope. Such content proves nothing about the objects that it lacks.
-    pub(super) fn is_sample(self, spec: &MirrorSpec) -> bool {
+    pub(crate) fn is_sample(self, spec: &MirrorSpec) -> bool {
         self == Self::Bytes && spec.form == JsonForm::BuiltIn
     }
 

@@ -21,10 +21,10 @@ impl FeedHandle {
         Box::pin(self.compare_at_position()).await
     }
 
-    /// Has the subscribers' bytes compared with upstream's as after a new release, at most once a day.
-    pub fn doubt_bytes(&self) {
+    /// Has the subscribers' bytes compared with upstream's as after a new release, at most once an hour.
+    pub fn compare_bytes(&self) {
         let Some(source) = self.consistency.source.lock().clone() else { return };
-        if self.update_ring(Ring::doubt_bytes) {
+        if self.update_ring(Ring::compare_bytes) {
             warn!(resource = %source.spec.id, "upstream serializes unchanged objects differently; comparing all of them");
         }
     }

@@ -79,14 +79,14 @@ impl Reflector {
         if self.may_lag(SUSPECTED_LAG) && self.definition.as_ref().is_some_and(|known| known.is_change) {
             self.drop_old_schema(side_requests);
         } else if self.may_lag(Duration::MAX) {
-            self.feed.update_ring(Ring::mark_release_unverified);
+            self.feed.update_ring(Ring::require_digest);
         }
     }
 
     /// A watch has failed, so its instance cannot show that it lagged. The content is compared before the next one.
     pub(super) fn on_lost_watch(&self) {
         if self.may_lag(SUSPECTED_LAG) {
-            self.feed.update_ring(Ring::mark_release_unverified);
+            self.feed.update_ring(Ring::require_digest);
         }
     }
 

@@ -12,8 +12,8 @@
 //!
 //! Always relisting would end all watches, although most resources are unchanged. The shards compute their
 //! digests for the comparison, since keeping digests in the feed would cost memory and work for every event.
-//! The periodic check is no substitute: it compares the bytes only of a sample. If those of a built-in resource
-//! differ, as after a change of a feature gate, it asks for this comparison.
+//! A proxy's sample is no substitute, since it has only some objects. If their bytes differ, as after a change of a
+//! feature gate, the proxy asks for this comparison.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -22,6 +22,7 @@ impl Ring {
             history,
             reached: after,
             writer,
+            needs_digest: false,
             stage: Stage::Log,
             knows_history: true,
             stalled_since: None,
@@ -134,6 +135,7 @@ impl Ring {
             // Continue with the log. The ring may already have evicted the statements that follow the list.
             subscriber.reached = subscriber.reached.max(Some(chunk.at));
             subscriber.writer = ContentRelease::Unknown;
+            subscriber.needs_digest = false;
             self.assign_log(subscriber);
         }
         RingPoll::Message(message.clone())
@@ -186,6 +188,7 @@ impl Ring {
                 history,
                 reached: None,
                 writer: ContentRelease::Unknown,
+                needs_digest: false,
                 stage: Stage::Log,
                 knows_history: false,
                 stalled_since: None,

@@ -14,10 +14,8 @@ use super::Ring;
 use super::lists::ListCursor;
 use super::subscriber::{Stage, Subscriber};
 
-/// The release of content that needs a digest although no release is known to have changed.
-const UNVERIFIED: &str = "in doubt";
 /// Apiservers with different feature gates would otherwise cause a relist whenever the feed has moved between them.
-const MIN_DOUBT_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
+const MIN_COMPARISON_INTERVAL: Duration = Duration::from_secs(3_600);
 
 /// The release that serializes the current events.
 #[derive(Debug, Default)]
@@ -25,8 +23,8 @@ pub(super) struct ReleaseState {
     release: Option<Release>,
     /// The digest of the collection when that release took over, for subscribers that had content then.
     digest: Option<MirrorDigest>,
-    /// When a doubt about the bytes was last accepted, by the ring's clock.
-    doubted_at: Option<Duration>,
+    /// The time from which [`Ring::compare_bytes`] has an effect again, by the ring's clock.
+    next_comparison: Duration,
 }
 
 /// The prerequisite for delivering a release's events.
@@ -63,8 +61,8 @@ impl Ring {
         self.reassign_where(|_, subscriber| matches!(subscriber.stage, Stage::List(_)), Self::assign_stage);
     }
 
-    /// Makes the subscribers' content count as that of an unknown release, so that it needs a digest.
-    pub(crate) fn mark_release_unverified(&mut self) {
+    /// Makes the subscribers' content need a digest, whichever release has serialized it.
+    pub(crate) fn require_digest(&mut self) {
         if self.serializer.release.is_none() {
             return;
         }
@@ -72,22 +70,18 @@ impl Ring {
         self.lists.clear();
         self.reassign_where(|_, subscriber| matches!(subscriber.stage, Stage::List(_)), Self::assign_stage);
         for subscriber in self.subscribers.values_mut() {
-            if subscriber.reached.is_some() && subscriber.writer != ContentRelease::Others {
-                subscriber.writer = ContentRelease::Release(Release::named(UNVERIFIED));
-            }
+            subscriber.needs_digest = subscriber.reached.is_some();
         }
     }
 
-    /// Asks for a digest, since upstream seems to serialize some objects differently within one release. Returns false if
-    /// that was done too recently, or the release is unknown.
-    pub(crate) fn doubt_bytes(&mut self) -> bool {
-        let is_recent = self.serializer.doubted_at.is_some_and(|at| self.now < at + MIN_DOUBT_INTERVAL);
-        if is_recent || self.serializer.release.is_none() {
+    /// Requires a digest, since upstream serializes some objects differently within one release. Returns false if that was
+    /// done too recently, or the release is unknown.
+    pub(crate) fn compare_bytes(&mut self) -> bool {
+        if self.now < self.serializer.next_comparison || self.serializer.release.is_none() {
             return false;
         }
-        self.serializer.doubted_at = Some(self.now);
-        self.mark_release_unverified();
-        self.has_new_demand = true;
+        self.serializer.next_comparison = self.now + MIN_COMPARISON_INTERVAL;
+        self.require_digest();
         true
     }
 
@@ -98,10 +92,9 @@ impl Ring {
 
     /// Whether the ring or a subscriber is known to hold objects that another release has serialized.
     pub(crate) fn has_other_release(&self, release: Release) -> bool {
-        let unverified = Release::named(UNVERIFIED);
         let writers = self.current_subscribers().filter_map(|subscriber| match subscriber.writer {
-            ContentRelease::Release(writer) if writer != unverified => Some(writer),
-            ContentRelease::Release(_) | ContentRelease::Others | ContentRelease::Unknown => None,
+            ContentRelease::Release(writer) => Some(writer),
+            ContentRelease::Others | ContentRelease::Unknown => None,
         });
         writers.chain(self.serializer.release).any(|writer| writer != release)
     }
@@ -132,7 +125,8 @@ impl Ring {
             let digest = self.serializer.digest.as_ref().filter(|_| self.serializer.release == Some(release));
             digest.is_some_and(|digest| subscriber.reached <= Some(digest.at()))
         };
-        if writer.is_none_or(|writer| writer == release) || will_get_digest() {
+        let is_current = !subscriber.needs_digest && writer.is_none_or(|writer| writer == release);
+        if is_current || will_get_digest() {
             ReleasePrerequisite::Nothing
         } else {
             ReleasePrerequisite::Digest
@@ -148,13 +142,14 @@ impl Ring {
         }
         let digest = match subscriber.writer {
             ContentRelease::Others => return None,
-            ContentRelease::Release(writer) if writer == release => return None,
-            ContentRelease::Release(_) => {
+            ContentRelease::Release(writer) if writer == release && !subscriber.needs_digest => return None,
+            ContentRelease::Unknown if !subscriber.needs_digest => None,
+            ContentRelease::Release(_) | ContentRelease::Unknown => {
                 let digest = self.serializer.digest.as_ref();
                 Some(digest.filter(|digest| digest.at() == reached)?.clone())
             }
-            ContentRelease::Unknown => None,
         };
+        subscriber.needs_digest = false;
         subscriber.writer = ContentRelease::Release(release);
         Some(Arc::new(FeedMessage::Written(ReleaseAnnouncement { release, digest })))
     }

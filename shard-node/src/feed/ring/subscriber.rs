@@ -30,6 +30,8 @@ pub(super) struct Subscriber {
     pub(super) reached: Option<ResourceVersion>,
     /// The release that serialized its content, as it reported or was last notified.
     pub(super) writer: ContentRelease,
+    /// Whether its content has to be compared with a digest even if the release is the same.
+    pub(super) needs_digest: bool,
     pub(super) stage: Stage,
     /// False while it still has to be sent `Restored`.
     pub(super) knows_history: bool,

@@ -84,14 +84,29 @@ fn a_list_of_the_previous_release_is_discarded() {
 }
 
 #[test]
-fn a_doubt_about_the_bytes_asks_for_a_digest_once_a_day() {
+fn other_bytes_of_the_same_release_get_a_digest_once_an_hour() {
     let mut ring = ring([(2, 9)]);
     ring.set_release(release(37), None);
     ring.subscribe(ONE, serialized_by(9, ContentRelease::Release(release(37))));
-    for (hours, is_accepted) in [(2, true), (4, false), (25, false), (26, true)] {
-        ring.pass_time(Duration::from_secs(hours * 3_600));
-        assert_eq!((ring.doubt_bytes(), ring.demand().rewritten), (is_accepted, is_accepted), "{hours}");
+    for (minutes, is_accepted) in [(2, true), (4, false), (61, false), (62, true)] {
+        ring.pass_time(Duration::from_secs(minutes * 60));
+        assert_eq!((ring.compare_bytes(), ring.demand().rewritten), (is_accepted, is_accepted), "{minutes}");
         ring.set_release(release(37), Some(MirrorDigest::new(rv(9))));
-        assert_eq!(read(&mut ring, ONE) == ["release 37 at 9"], is_accepted, "{hours}");
+        assert_eq!(read(&mut ring, ONE) == ["release 37 at 9"], is_accepted, "{minutes}");
     }
+}
+
+#[test]
+fn a_list_replaces_a_required_digest() {
+    let mut ring = ring([(2, 9)]);
+    ring.set_release(release(37), None);
+    ring.subscribe(ONE, at(9));
+    ring.require_digest();
+    assert_eq!(read(&mut ring, ONE), [""; 0], "the release is not announced without its digest");
+    assert!(!ring.has_other_release(release(37)));
+    ring.mark_expired(rv(9));
+    list(&mut ring, 1, 12);
+    ring.begin(rv(12));
+    assert_eq!(read(&mut ring, ONE), ["list 1 part 0", "release 37"]);
+    assert!(ring.demand().is_nothing());
 }
