@@ -315,6 +315,7 @@ fn start_authorizer(
     let arguments = &listen.authorization;
     let options = AuthorizerOptions {
         upstream_authorizers: arguments.upstream_authorizers,
+        trusts_authorization_config: arguments.trust_authorization_config,
         rechecks: RecheckLimits {
             interval: arguments.recheck_interval,
             max_outage: arguments.recheck_limit,

@@ -219,6 +219,7 @@ impl Monitor {
                 enabled: local.is_on(),
                 authorizers: local.authorizers().into(),
                 configured: authorizer.upstream_authorizers().to_string().as_str().into(),
+                trusts_authorization_config: authorizer.trusts_authorization_config(),
                 reason: local.cause().into(),
                 remedy: local.remedy().map(Into::into),
             });

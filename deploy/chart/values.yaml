@@ -136,6 +136,9 @@ localAuthorization:
   enabled: true
   # --upstream-authorizers: auto, none, RBAC or Node,RBAC. Name them only if no webhook precedes them in the apiserver.
   authorizers: auto
+  # Evaluates the named authorizers even if the apiserver has an --authorization-config file, which weir cannot read.
+  # true sets --trust-authorization-config. Set it only if no webhook precedes them in that file.
+  trustAuthorizationConfig: false
 
 ticks:
   # Lets weir prove quiet config maps, services and endpoint slices fresh by patching an object of its own.

@@ -36,7 +36,8 @@ preload:
 
 localAuthorization:
   # kubeadm's default, which weir cannot see by itself before Kubernetes 1.36. Where /flagz shows other authorizers, weir
-  # goes by those. Remove it if you have changed the authorizers.
+  # goes by those, and where it shows an --authorization-config file, weir evaluates none. Remove it if you have changed the
+  # authorizers.
   authorizers: Node,RBAC
 
 service:

@@ -125,6 +125,8 @@ pub struct AuthorizerOptions {
     /// The authorizers that weir may evaluate itself. It does so only while an [`RbacReader`] runs, and [`Rechecks`]
     /// sends the cross-checks.
     pub upstream_authorizers: UpstreamAuthorizers,
+    /// Whether named authorizers count although `/flagz` shows an `--authorization-config` file.
+    pub trusts_authorization_config: bool,
     /// The lifetimes of cached decisions.
     pub decisions: DecisionLimits,
     /// The timing of the reauthorization of watches.
@@ -142,6 +144,7 @@ pub struct Authorizer {
     decision_metrics: DecisionMetrics,
     identities: IdentityCache,
     local: Arc<LocalAuthorizer>,
+    trusts_authorization_config: bool,
     cross_checks: Arc<CrossChecks>,
     limiter: ReviewLimiter,
     /// One queue for each kind of reload.
@@ -179,6 +182,7 @@ impl Authorizer {
             decision_metrics,
             identities: IdentityCache::new(),
             local: Arc::new(LocalAuthorizer::new(options.upstream_authorizers)),
+            trusts_authorization_config: options.trusts_authorization_config,
             cross_checks: Arc::default(),
             limiter: ReviewLimiter::new(),
             reload_queues: Arc::default(),
@@ -192,6 +196,11 @@ impl Authorizer {
     /// The value of `--upstream-authorizers`.
     pub fn upstream_authorizers(&self) -> UpstreamAuthorizers {
         self.local.configured()
+    }
+
+    /// Whether `--trust-authorization-config` is set.
+    pub fn trusts_authorization_config(&self) -> bool {
+        self.trusts_authorization_config
     }
 
     /// Whether local authorization is on, and why not. It changes only while an [`RbacReader`] runs.

@@ -134,6 +134,8 @@ pub(crate) struct Rules {
     pub(crate) failing_check: Option<&'static str>,
     /// The `authorization-mode` that `/flagz` shows. Without one, the path does not exist.
     pub(crate) shown_authorizers: Option<&'static str>,
+    /// The `authorization-config` that `/flagz` shows.
+    pub(crate) shown_authorization_config: &'static str,
     /// Whether reviews wait, as for an admission webhook that hangs.
     pub(crate) holds_reviews: bool,
     pub(crate) user_lookups: UserLookups,

@@ -366,6 +366,12 @@ impl InstanceHandle {
         self.sim.with(|cluster| cluster.rules(self.id).shown_authorizers = Some(modes));
     }
 
+    /// Makes the instance's `/flagz` show an `authorization-config` in place of the modes. Its decisions do not change.
+    pub fn show_authorization_config(&self, path: &'static str) {
+        self.show_authorizers("");
+        self.sim.with(|cluster| cluster.rules(self.id).shown_authorization_config = path);
+    }
+
     /// Makes the instance's reviews wait, or lets them complete.
     pub fn hold_reviews(&self, is_held: bool) {
         self.sim.with(|cluster| cluster.rules(self.id).holds_reviews = is_held);

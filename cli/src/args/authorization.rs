@@ -30,4 +30,8 @@ pub(crate) struct AuthorizationArguments {
     #[arg(long, value_name = "AUTHORIZERS", default_value = "auto")]
     #[arg(help_heading = heading::AUTHORIZATION)]
     pub(crate) upstream_authorizers: UpstreamAuthorizers,
+    /// Evaluate the named authorizers even if /flagz shows an --authorization-config file, which weir cannot read. If a webhook
+    /// precedes them in that file, weir serves reads that the webhook denies.
+    #[arg(long, requires = "upstream_authorizers", help_heading = heading::AUTHORIZATION)]
+    pub(crate) trust_authorization_config: bool,
 }

@@ -349,6 +349,11 @@ impl DevArguments {
                         .chain(limits.child_arguments())
                         .flatten(),
                 )
+                .chain(
+                    authorization
+                        .trust_authorization_config
+                        .then(|| "--trust-authorization-config".to_owned()),
+                )
                 .chain(self.listen.audit.child_arguments())
                 .chain(self.listen.access_log.then(|| "--access-log".to_owned()))
                 .collect(),

@@ -29,6 +29,7 @@ use weir_upstream::Upstream;
 use self::certificates::Files;
 use self::chart::Chart;
 use self::cluster::Cluster;
+use self::local_authorization::LocalFlags;
 use self::permissions::Needs;
 use self::report::{Check, Outcome, Report};
 use self::routing::Routing;
@@ -150,7 +151,8 @@ pub(crate) async fn doctor(arguments: DoctorArguments) -> Result<(), CliError> {
     if let Some(cluster @ &Cluster { upstream, session, .. }) = cluster.as_ref() {
         let scope = Box::pin(resources::check(upstream, &listen, serves_clients, &mut report)).await;
         let is_weir = is_in_cluster || role != ProcessRole::Serve || !scope.has_built_in;
-        let authorizers = authorizers_to_check(&listen, (is_running || !is_weir).then_some(&running));
+        let local = local_flags(&listen, (is_running || !is_weir).then_some(&running));
+        let authorizers = local.authorizers;
         let has_client_ca = listen.tls.client_ca_file.is_some();
         let needs = Needs { scope, role, authorizers, has_client_ca, discovers_apiservers, tick: feeds.tick };
         if listen.common.admin.is_none() && (is_in_cluster || !is_weir) {
@@ -161,7 +163,7 @@ pub(crate) async fn doctor(arguments: DoctorArguments) -> Result<(), CliError> {
         add_own_permissions(&mut report, permissions, chart.is_installed && !is_weir);
         if serves_clients {
             certificate_checks.extend(Box::pin(front_proxy::check(upstream, session, &listen.tls)).await);
-            local_checks.push(Box::pin(local_authorization::check(upstream, authorizers)).await);
+            local_checks.push(Box::pin(local_authorization::check(upstream, local)).await);
             local_checks.extend(Box::pin(webhooks::check(cluster)).await);
             routing_checks = Box::pin(Routing { cluster, is_weir }.check()).await;
         }
@@ -175,12 +177,16 @@ pub(crate) async fn doctor(arguments: DoctorArguments) -> Result<(), CliError> {
     print(&report, format)
 }
 
-/// The doctor's own `--upstream-authorizers`, or in place of its default the value of the weir that it checks.
-fn authorizers_to_check(listen: &ListenArguments, checked: Option<&Running>) -> UpstreamAuthorizers {
-    match listen.authorization.upstream_authorizers {
-        UpstreamAuthorizers::Auto => checked.and_then(Running::authorizers).unwrap_or_default(),
-        named => named,
-    }
+/// The doctor's own flags for local authorization, or in place of their defaults those of the weir that it checks.
+fn local_flags(listen: &ListenArguments, checked: Option<&Running>) -> LocalFlags {
+    let own = LocalFlags {
+        authorizers: listen.authorization.upstream_authorizers,
+        trusts_config: listen.authorization.trust_authorization_config,
+    };
+    checked
+        .filter(|_| own.authorizers == UpstreamAuthorizers::Auto)
+        .and_then(Running::local_flags)
+        .unwrap_or(own)
 }
 
 /// A running weir can be checked without a cluster, as that of `weir dev` must be.

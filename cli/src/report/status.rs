@@ -201,12 +201,16 @@ pub(crate) struct Cause {
 
 /// Whether weir decides reads without an access review.
 #[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub(crate) struct LocalAuthorization {
     pub(crate) enabled: bool,
     /// Those that weir may evaluate, such as `Node,RBAC` or `none`.
     pub(crate) authorizers: Text,
     /// The value of `--upstream-authorizers`.
     pub(crate) configured: Text,
+    /// Whether `--trust-authorization-config` is set. Absent in the report of 0.7.
+    #[serde(default)]
+    pub(crate) trusts_authorization_config: bool,
     /// Why it is on or off.
     pub(crate) reason: Text,
     pub(crate) remedy: Option<Text>,

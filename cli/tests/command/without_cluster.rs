@@ -172,6 +172,12 @@ fn doctor_warns_of_a_shard_node_or_proxy_without_peer_certificates() {
 }
 
 #[test]
+fn trust_in_a_file_of_authorizers_needs_their_names() {
+    let (_, _, error) = weir(&["serve", "--trust-authorization-config"]);
+    assert!(error.contains("required") && error.contains("--upstream-authorizers"), "{error}");
+}
+
+#[test]
 fn doctor_checks_local_authorization_with_the_flag_of_the_weir_that_runs() {
     let flags = ["--pods", "10", "--admin", "127.0.0.1:0", "--upstream-authorizers", "Node,RBAC"];
     let mut running = Running::start("doctor-authorizers", &flags);

@@ -44,6 +44,12 @@ SIGTERM, and the rest of the delay is for the change to reach every node. A preS
 {{- if ne $authorizers "auto" }}
 {{- $args = append $args (print "--upstream-authorizers=" $authorizers) }}
 {{- end }}
+{{- if .Values.localAuthorization.trustAuthorizationConfig }}
+{{- if eq $authorizers "auto" }}
+{{- fail "localAuthorization.trustAuthorizationConfig needs the authorizers that the file begins with. Set localAuthorization.authorizers to RBAC or Node,RBAC." }}
+{{- end }}
+{{- $args = append $args "--trust-authorization-config" }}
+{{- end }}
 {{- $audit := include "weir.audit" (list . $component) | fromYaml }}
 {{- $args = concat $args $audit.args }}
 {{- if eq $audit.sink "webhook" }}

@@ -53,6 +53,10 @@ pub(super) enum Reason {
     Unsupported,
     /// The chain is in a file, which may change at any time.
     AuthorizationConfig,
+    /// `--upstream-authorizers` names it, but an instance has its chain in a file, for which the operator has not vouched.
+    UntrustedConfig,
+    /// `--upstream-authorizers` names it, and `--trust-authorization-config` vouches for an instance's file.
+    TrustedConfig,
     /// The instances have different chains.
     InstancesDiffer,
     /// Upstream speaks HTTP/1.1, so a probe says nothing about the connection of a watch.
@@ -137,8 +141,16 @@ impl Chain {
         }
     }
 
-    /// The part of a named chain that an instance's `/flagz` does not contradict.
-    pub(super) fn limit_to(self, shown: Self) -> Self {
+    /// The part of a named chain that an instance's `/flagz` does not contradict. A file may hold any chain, so it leaves
+    /// nothing unless the operator trusts it.
+    pub(super) fn limit_to(self, shown: Self, trusts_config: bool) -> Self {
+        if shown.reason == Reason::AuthorizationConfig {
+            return match (trusts_config, self.reason) {
+                (false, _) => Self::none(Reason::UntrustedConfig),
+                (true, Reason::Flag) => Self { reason: Reason::TrustedConfig, ..self },
+                (true, _) => self,
+            };
+        }
         let limited = Self {
             has_node: self.has_node && shown.has_node,
             has_rbac: self.has_rbac && shown.has_rbac,
@@ -177,6 +189,8 @@ impl Reason {
             Self::Forbidden => "flagz_forbidden",
             Self::Unsupported => "flagz_unsupported",
             Self::AuthorizationConfig => "authorization_config",
+            Self::UntrustedConfig => "authorization_config_untrusted",
+            Self::TrustedConfig => "authorization_config_trusted",
             Self::InstancesDiffer => "instances_differ",
             Self::Http1 => "http1",
             Self::CrossCheck => "cross_check",
@@ -228,16 +242,31 @@ mod tests {
         let named = Chain::configured(UpstreamAuthorizers::NodeRbac);
         for (shown, label, reason) in [
             (chain("[Node,RBAC,Webhook]", ""), "Node,RBAC", Reason::Flag),
-            (chain("[]", "/etc/authorization.yaml"), "Node,RBAC", Reason::Flag),
+            (chain("[]", "/etc/authorization.yaml"), "none", Reason::UntrustedConfig),
             (Chain::none(Reason::Unsupported), "Node,RBAC", Reason::Flag),
             (chain("[Node,Webhook,RBAC]", ""), "Node", Reason::Contradicted),
             (chain("[Webhook,Node,RBAC]", ""), "none", Reason::Contradicted),
         ] {
-            let limited = named.limit_to(shown).limit_to(chain("[Node,RBAC]", ""));
+            let limited = named.limit_to(shown, false).limit_to(chain("[Node,RBAC]", ""), false);
             assert_eq!((limited.label(), limited.reason), (label, reason), "{shown:?}");
         }
         let rbac = Chain::configured(UpstreamAuthorizers::Rbac);
-        assert_eq!(rbac.limit_to(chain("[Node,RBAC]", "")), rbac);
+        assert_eq!(rbac.limit_to(chain("[Node,RBAC]", ""), false), rbac);
+    }
+
+    #[test]
+    fn a_trusted_file_does_not_outweigh_the_flags_of_another_instance() {
+        let named = Chain::configured(UpstreamAuthorizers::NodeRbac);
+        let file = chain("[]", "/etc/authorization.yaml");
+        for (other, label, reason) in [
+            (chain("[Node,RBAC]", ""), "Node,RBAC", Reason::TrustedConfig),
+            (chain("[Node,Webhook,RBAC]", ""), "Node", Reason::Contradicted),
+        ] {
+            for [first, second] in [[file, other], [other, file]] {
+                let limited = named.limit_to(first, true).limit_to(second, true);
+                assert_eq!((limited.label(), limited.reason), (label, reason), "{first:?}");
+            }
+        }
     }
 
     #[test]

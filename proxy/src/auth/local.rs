@@ -185,6 +185,10 @@ impl LocalAuthorizer {
             warn!(
                 "/flagz contradicts --upstream-authorizers; evaluating only the authorizers that both begin with"
             );
+        } else if chain.reason == Reason::UntrustedConfig {
+            warn!(
+                "the apiserver has --authorization-config; local authorization is off without --trust-authorization-config"
+            );
         }
     }
 

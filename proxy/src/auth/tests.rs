@@ -68,6 +68,7 @@ impl Apiserver {
             decisions: DecisionLimits { allowed: Duration::ZERO, ..DecisionLimits::default() },
             rechecks: RecheckLimits { interval: Duration::ZERO, ..RecheckLimits::default() },
             audit_policy: AuditPolicy { default: DefaultAudit::All, ..AuditPolicy::default() },
+            ..AuthorizerOptions::default()
         };
         (server, Authorizer::new(upstream, options))
     }

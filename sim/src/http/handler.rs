@@ -118,7 +118,8 @@ fn flags(sim: &Sim, id: InstanceId) -> Reply {
     let Some(modes) = sim.lock_cluster(|cluster| cluster.rules(id).shown_authorizers) else {
         return Reply::not_found();
     };
-    let flags = format!(r#"{{"authorization-config":"","authorization-mode":"[{modes}]"}}"#);
+    let config = sim.lock_cluster(|cluster| cluster.rules(id).shown_authorization_config);
+    let flags = format!(r#"{{"authorization-config":"{config}","authorization-mode":"[{modes}]"}}"#);
     Reply::Text(200, "application/json", format!(r#"{{"kind":"Flagz","flags":{flags}}}"#))
 }
 

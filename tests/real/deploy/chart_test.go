@@ -65,44 +65,45 @@ func TestMistakesInValuesAreExplained(t *testing.T) {
 		"mirror={*}":                             "is not the full name of a resource",
 		"onDemand.events=never":                  "/onDemand/events",
 		"onDemand.extraResources={secrets}":      "Name it in `preload`",
-		"mirror={pods},onDemand.extraResources={podtemplates}":      "Move its resources to `mirror`",
-		"onDemand.extraResources={*.}":                              "Name each built-in resource",
-		"onDemand.extraResources={*.apps}":                          "Name each built-in resource",
-		"onDemand.extraResources={*.coordination.k8s.io}":           "Name each built-in resource",
-		"onDemand.extraResources={*.*}":                             "does not name one group",
-		"onDemand.extraResources={*.v1.cilium.io}":                  "does not name one group",
-		"mirror={*.cilium.io}":                                      "only onDemand.extraResources takes",
-		"serve.extraArgs={--drain=1s}":                              "the chart already sets --drain=30s",
-		"certificates.issuerRef.name=ours":                          "Set certificates.source=certManager",
-		"certificates.extraIPs={weir.test}":                         "/certificates/extraIPs",
-		"certificates.servingSecret=a,certificates.extraIPs={::1}":  "a serving certificate that you provide",
-		"certificates.source=existing,kubeconfig.namespaces={a}":    "--set-file kubeconfig.caBundle=FILE",
-		"kubeconfig.caBundle=ca.crt":                                "must hold PEM certificates",
-		"audit.sink=stdout":                                         "/audit/sink",
-		"audit.sink=webhook":                                        "need each other",
-		"audit.webhookSecret=siem":                                  "need each other",
-		"audit.sink=container,defaultAudit=false":                   "audit.sink has no effect",
-		"audit.sink=container,serve.extraArgs={--audit-log-path=-}": "the chart already sets --audit-log-path",
-		"preload={pods:yaml}":                                       "/preload/0",
-		"preload={deployments:json}":                                "such as deployments.apps.",
-		"onDemand.events=false,onDemand.resources={events}":         "Remove one of the two",
+		"mirror={pods},onDemand.extraResources={podtemplates}":                                  "Move its resources to `mirror`",
+		"onDemand.extraResources={*.}":                                                          "Name each built-in resource",
+		"onDemand.extraResources={*.apps}":                                                      "Name each built-in resource",
+		"onDemand.extraResources={*.coordination.k8s.io}":                                       "Name each built-in resource",
+		"onDemand.extraResources={*.*}":                                                         "does not name one group",
+		"onDemand.extraResources={*.v1.cilium.io}":                                              "does not name one group",
+		"mirror={*.cilium.io}":                                                                  "only onDemand.extraResources takes",
+		"serve.extraArgs={--drain=1s}":                                                          "the chart already sets --drain=30s",
+		"certificates.issuerRef.name=ours":                                                      "Set certificates.source=certManager",
+		"certificates.extraIPs={weir.test}":                                                     "/certificates/extraIPs",
+		"certificates.servingSecret=a,certificates.extraIPs={::1}":                              "a serving certificate that you provide",
+		"certificates.source=existing,kubeconfig.namespaces={a}":                                "--set-file kubeconfig.caBundle=FILE",
+		"kubeconfig.caBundle=ca.crt":                                                            "must hold PEM certificates",
+		"audit.sink=stdout":                                                                     "/audit/sink",
+		"audit.sink=webhook":                                                                    "need each other",
+		"audit.webhookSecret=siem":                                                              "need each other",
+		"audit.sink=container,defaultAudit=false":                                               "audit.sink has no effect",
+		"audit.sink=container,serve.extraArgs={--audit-log-path=-}":                             "the chart already sets --audit-log-path",
+		"preload={pods:yaml}":                                                                   "/preload/0",
+		"preload={deployments:json}":                                                            "such as deployments.apps.",
+		"onDemand.events=false,onDemand.resources={events}":                                     "Remove one of the two",
+		"localAuthorization.trustAuthorizationConfig=true":                                      "Set localAuthorization.authorizers",
 		"routing.enabled=true,certificates.source=certManager,certificates.issuerRef.name=ours": "needs the CA of certificates.issuerRef",
-		"routing.enabled=yes":                                                             "/routing/enabled",
-		"routing.enabled=true,certificates.source=existing":                               "routing.enabled=true needs weir's CA",
-		"certificates.renderOnce=false,routing.enabled=true":                              "Every render would make new CAs",
-		"certificates.nameConstraints=true":                                               "Set certificates.source=certManager without",
-		"certificates.servingSecret=a,certificates.servingCAs={weir-serving-ca-2}":        "in kubeconfig.caBundle instead",
-		"service.containerPort=9443":                                                      "Choose another",
-		"service.nodePort=30443":                                                          "needs service.type NodePort",
-		"forwarder.enabled=true":                                                          "or choose the address with service.clusterIP",
-		forwarderOffline:                                                                  "--set-file forwarder.clusterCA=FILE",
-		forwarderOffline + ",forwarder.clusterCA=ca.crt":                                  "forwarder.clusterCA must hold PEM",
-		forwarderOffline + ",certificates.source=certManager":                             "forwarder.enabled needs weir's CA",
-		forwarderOffline + ",certificates.renderOnce=false," + someClusterCA:              "needs a CA that lasts",
-		forwarderOffline + ",forwarder.apiserver=," + someClusterCA:                       "Set forwarder.apiserver to the URL",
-		forwarderOffline + ",forwarder.apiserver=a.test:6443," + someClusterCA:            "of the form https://HOST:PORT",
-		forwarderOffline + ",forwarder.apiserver=https://127.0.0.1:7443," + someClusterCA: "depends on the forwarder",
-		`pods.labels.weir\.dev/shard=a`:                                                   "Use another label",
+		"routing.enabled=yes":                                                                   "/routing/enabled",
+		"routing.enabled=true,certificates.source=existing":                                     "routing.enabled=true needs weir's CA",
+		"certificates.renderOnce=false,routing.enabled=true":                                    "Every render would make new CAs",
+		"certificates.nameConstraints=true":                                                     "Set certificates.source=certManager without",
+		"certificates.servingSecret=a,certificates.servingCAs={weir-serving-ca-2}":              "in kubeconfig.caBundle instead",
+		"service.containerPort=9443":                                                            "Choose another",
+		"service.nodePort=30443":                                                                "needs service.type NodePort",
+		"forwarder.enabled=true":                                                                "or choose the address with service.clusterIP",
+		forwarderOffline:                                                                        "--set-file forwarder.clusterCA=FILE",
+		forwarderOffline + ",forwarder.clusterCA=ca.crt":                                        "forwarder.clusterCA must hold PEM",
+		forwarderOffline + ",certificates.source=certManager":                                   "forwarder.enabled needs weir's CA",
+		forwarderOffline + ",certificates.renderOnce=false," + someClusterCA:                    "needs a CA that lasts",
+		forwarderOffline + ",forwarder.apiserver=," + someClusterCA:                             "Set forwarder.apiserver to the URL",
+		forwarderOffline + ",forwarder.apiserver=a.test:6443," + someClusterCA:                  "of the form https://HOST:PORT",
+		forwarderOffline + ",forwarder.apiserver=https://127.0.0.1:7443," + someClusterCA:       "depends on the forwarder",
+		`pods.labels.weir\.dev/shard=a`:                                                         "Use another label",
 	} {
 		t.Run(set, func(t *testing.T) {
 			t.Parallel()
@@ -219,6 +220,19 @@ func TestPartsCanBeTurnedOff(t *testing.T) {
 	}
 	if got := flag(m.server(t).Spec.Template.Spec.Containers[0].Args, "upstream-authorizers"); got != "none" {
 		t.Errorf("--upstream-authorizers=%s", got)
+	}
+}
+
+func TestTrustInAFileOfAuthorizersIsExplicit(t *testing.T) {
+	for _, trust := range []bool{false, true} {
+		values := []string{"--set=localAuthorization.authorizers=RBAC"}
+		if trust {
+			values = append(values, "--set=localAuthorization.trustAuthorizationConfig=true")
+		}
+		args := render(t, namespace, values...).server(t).Spec.Template.Spec.Containers[0].Args
+		if slices.Contains(args, "--trust-authorization-config") != trust {
+			t.Errorf("with %q the arguments are %q", values, args)
+		}
 	}
 }
 

@@ -5,6 +5,8 @@ package localauth
 import (
 	"errors"
 	"fmt"
+	"os/exec"
+	"strings"
 	"testing"
 	"time"
 
@@ -72,6 +74,65 @@ func TestDenyingWebhookFirstInTheChain(t *testing.T) {
 		p.assertReviewed(blocked, path, outcome.isRefused)
 		p.assertReviewed(allowed, path, outcome.isServedByMirror)
 		p.assertDelivers("promised", "settings", bystander)
+	})
+}
+
+// webhookFirst is an --authorization-config file. Its parameter is the webhook's kubeconfig.
+const webhookFirst = `apiVersion: apiserver.config.k8s.io/v1
+kind: AuthorizationConfiguration
+authorizers:
+- type: Webhook
+  name: first
+  webhook:
+    timeout: 10s
+    subjectAccessReviewVersion: v1
+    matchConditionSubjectAccessReviewVersion: v1
+    failurePolicy: NoOpinion
+    connectionInfo: {type: KubeConfigFile, kubeConfigFile: %q}
+- {type: Node, name: node}
+- {type: RBAC, name: rbac}
+`
+
+func TestNamedAuthorizersBesideAnAuthorizationConfig(t *testing.T) {
+	t.Parallel()
+	plane := startCluster(t, cluster.Options{Authorization: fmt.Sprintf(webhookFirst, webhookKubeconfig)})
+	kubeconfig, err := plane.WriteKubeconfig("doctor", plane.A.Direct(), cluster.AdminToken)
+	if err != nil {
+		t.Fatal(err)
+	}
+	assertDoctorSays := func(t *testing.T, words string, flags ...string) {
+		t.Helper()
+		arguments := append([]string{"doctor", "-o", "json", "--kubeconfig", kubeconfig, "--mirror", "configmaps"}, flags...)
+		// The exit code depends on the other checks.
+		report, err := exec.CommandContext(t.Context(), cluster.WeirBinary(), arguments...).CombinedOutput()
+		if !strings.Contains(string(report), words) {
+			t.Errorf("the doctor (%v) does not say %q:\n%s", err, words, report)
+		}
+	}
+
+	t.Run("every read is reviewed", func(t *testing.T) {
+		flags := []string{"--upstream-authorizers", "Node,RBAC"}
+		w := newWorkload(t, plane, "untrusted")
+		p := w.startWeir(workloadMirrors, flags...)
+		// RBAC allows both callers, and the webhook denies the second.
+		name := accountUser(w.namespace, "agent")
+		allowed := p.caller(w.certificate(name))
+		p.awaitUpstream(allowed, w.settingsWatch())
+		p.awaitReason("authorization_config_untrusted")
+		p.assertReviewed(allowed, w.settingsWatch(), outcome.isServedByMirror)
+		p.assertReviewed(p.caller(w.certificate(name, blockedGroup)), w.settingsWatch(), outcome.isRefused)
+		assertDoctorSays(t, "counts only with --trust-authorization-config", flags...)
+	})
+
+	t.Run("unless the file is trusted", func(t *testing.T) {
+		flags := []string{"--upstream-authorizers", "Node,RBAC", "--trust-authorization-config"}
+		w := newWorkload(t, plane, "trusted")
+		p := w.startWeir(workloadMirrors, flags...)
+		allowed := p.caller(w.certificate(accountUser(w.namespace, "agent")))
+		p.awaitUpstream(allowed, w.settingsWatch())
+		p.awaitReason("authorization_config_trusted")
+		p.awaitLocal(allowed, w.settingsWatch())
+		assertDoctorSays(t, "--trust-authorization-config vouches", flags...)
 	})
 }
 

@@ -1,4 +1,4 @@
-//! weir evaluates the authorizers that the operator has named, unless an instance's `/flagz` contradicts them.
+//! weir evaluates the authorizers that the operator has named, unless an instance's `/flagz` contradicts them or shows a file.
 
 use std::time::Duration;
 
@@ -9,11 +9,16 @@ use weir_sim::Sim;
 use crate::world::{World, define_rbac};
 
 async fn start(before: fn(&Sim)) -> World {
+    start_with_trust(before, false).await
+}
+
+async fn start_with_trust(before: fn(&Sim), trusts_authorization_config: bool) -> World {
     let world = World::with(1_041, |settings| {
         settings.mirrors = vec!["configmaps"];
         settings.has_relays = true;
         settings.before = before;
         settings.authorizers = UpstreamAuthorizers::NodeRbac;
+        settings.trusts_authorization_config = trusts_authorization_config;
     })
     .await;
     sleep(Duration::from_secs(1)).await;
@@ -57,5 +62,24 @@ async fn they_count_without_flagz_and_are_checked_again_when_an_instance_returns
             sleep(Duration::from_secs(10)).await;
             assert_evaluates(&world, authorizers, reason);
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_file_at_any_instance_turns_local_authorization_off_unless_it_is_trusted() {
+    let first: fn(&Sim) = |sim| {
+        define_rbac(sim);
+        sim.instance(0).show_authorization_config("/etc/authorization.yaml");
+    };
+    let second: fn(&Sim) = |sim| {
+        define_rbac(sim);
+        sim.instance(0).show_authorizers("Node,RBAC");
+        sim.instance(1).show_authorization_config("/etc/authorization.yaml");
+    };
+    for before in [first, second] {
+        assert_evaluates(&start(before).await, "none", "authorization_config_untrusted");
+    }
+    for before in [first, second] {
+        assert_evaluates(&start_with_trust(before, true).await, "Node,RBAC", "authorization_config_trusted");
     }
 }

@@ -118,6 +118,8 @@ pub(crate) struct Settings {
     pub(crate) has_direct_nodes: bool,
     /// The authorizers that weir evaluates itself.
     pub(crate) authorizers: UpstreamAuthorizers,
+    /// Whether they count although an instance has its authorizers in a file.
+    pub(crate) trusts_authorization_config: bool,
     /// The timing of authorization re-checks.
     pub(crate) recheck_limits: RecheckLimits,
     /// The most re-checks per second.
@@ -214,6 +216,7 @@ impl Settings {
             has_direct_nodes: false,
             recheck_limits: RecheckLimits::default(),
             authorizers: UpstreamAuthorizers::Auto,
+            trusts_authorization_config: false,
             recheck_qps: DEFAULT_RECHECK_RATE.get(),
             audited: None,
             default_audit: DefaultAudit::Secrets,
@@ -288,6 +291,7 @@ impl Settings {
         let options = AuthorizerOptions {
             decisions,
             upstream_authorizers: self.authorizers,
+            trusts_authorization_config: self.trusts_authorization_config,
             rechecks: self.recheck_limits,
             audit_policy: audited,
         };

@@ -12,8 +12,19 @@ use super::report::Check;
 const TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-pub(super) async fn check(upstream: &Upstream, authorizers: UpstreamAuthorizers) -> Check {
-    let options = AuthorizerOptions { upstream_authorizers: authorizers, ..AuthorizerOptions::default() };
+/// The values of `--upstream-authorizers` and `--trust-authorization-config`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct LocalFlags {
+    pub(super) authorizers: UpstreamAuthorizers,
+    pub(super) trusts_config: bool,
+}
+
+pub(super) async fn check(upstream: &Upstream, flags: LocalFlags) -> Check {
+    let options = AuthorizerOptions {
+        upstream_authorizers: flags.authorizers,
+        trusts_authorization_config: flags.trusts_config,
+        ..AuthorizerOptions::default()
+    };
     let authorizer = Authorizer::new(upstream.clone(), options);
     let reader = RbacReader::new(upstream.clone(), authorizer.clone(), "doctor");
     let settled = async {

@@ -11,11 +11,11 @@ use std::time::SystemTime;
 
 use futures_util::{StreamExt, stream};
 use serde_json::Value;
-use weir_proxy::UpstreamAuthorizers;
 
 use self::release::Release;
 use super::certificates::check_period;
 use super::cluster::{AS_ADMINISTRATOR, CONCURRENT_READS, Cluster, OF_WEIR, ReadError};
+use super::local_authorization::LocalFlags;
 use super::objects::{self, component, some_of};
 use super::report::{Check, causes};
 use crate::admin_client;
@@ -81,11 +81,14 @@ impl Running {
         !self.processes.is_empty()
     }
 
-    /// The `--upstream-authorizers` of the processes that serve clients, if they agree.
-    pub(super) fn authorizers(&self) -> Option<UpstreamAuthorizers> {
+    /// The flags for local authorization of the processes that serve clients, if they agree.
+    pub(super) fn local_flags(&self) -> Option<LocalFlags> {
         let reports = self.processes.iter().filter_map(|process| process.status.local_authorization.as_ref());
-        let mut values = reports.filter_map(|report| report.configured.as_str().parse().ok());
-        let first: UpstreamAuthorizers = values.next()?;
+        let mut values = reports.filter_map(|report| {
+            let authorizers = report.configured.as_str().parse().ok()?;
+            Some(LocalFlags { authorizers, trusts_config: report.trusts_authorization_config })
+        });
+        let first = values.next()?;
         values.all(|other| other == first).then_some(first)
     }
 }

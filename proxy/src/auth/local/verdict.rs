@@ -3,9 +3,13 @@
 use crate::auth::chain::{Chain, Reason};
 use crate::auth::local::InputState;
 
-/// The remedy where only the operator can know the apiserver's authorizers.
+/// The remedy where the apiserver hides its authorizers.
 const NAME_THEM: &str = "if the apiserver's authorizers begin with Node and RBAC, and no webhook precedes them, \
                          set --upstream-authorizers Node,RBAC";
+
+/// The remedy where the apiserver has its authorizers in a file.
+const TRUST_THE_FILE: &str = "if the file's authorizers begin with Node and RBAC, and no webhook will ever precede them, \
+                              set --upstream-authorizers Node,RBAC and --trust-authorization-config";
 
 const CONTRADICTED: (&str, Option<&str>) = (
     "/flagz shows that the apiserver's authorizers do not begin as --upstream-authorizers says",
@@ -76,6 +80,10 @@ impl LocalVerdict {
             ),
             InputState::Loading => ("the roles and their bindings have not been loaded yet", None),
             _ if self.chain.reason == Reason::Flag => ("--upstream-authorizers names the authorizers", None),
+            _ if self.chain.reason == Reason::TrustedConfig => (
+                "--upstream-authorizers names the authorizers, and --trust-authorization-config vouches for the apiserver's file",
+                None,
+            ),
             _ if self.chain.reason == Reason::Contradicted => CONTRADICTED,
             _ => ("/flagz shows the apiserver's authorizers", None),
         }
@@ -84,7 +92,7 @@ impl LocalVerdict {
 
 fn explain_empty_chain(reason: Reason) -> (&'static str, Option<&'static str>) {
     match reason {
-        Reason::Flag => ("--upstream-authorizers is none", None),
+        Reason::Flag | Reason::TrustedConfig => ("--upstream-authorizers is none", None),
         Reason::Flagz => ("the apiserver's authorizers begin with neither Node nor RBAC", None),
         Reason::Contradicted => CONTRADICTED,
         Reason::Unread => (
@@ -99,8 +107,12 @@ fn explain_empty_chain(reason: Reason) -> (&'static str, Option<&'static str>) {
             ("the apiserver does not serve /flagz, which is on by default since 1.36", Some(NAME_THEM))
         }
         Reason::AuthorizationConfig => {
-            ("the apiserver has --authorization-config, which weir cannot read", Some(NAME_THEM))
+            ("the apiserver has --authorization-config, which weir cannot read", Some(TRUST_THE_FILE))
         }
+        Reason::UntrustedConfig => (
+            "the apiserver has --authorization-config, so --upstream-authorizers counts only with --trust-authorization-config",
+            Some(TRUST_THE_FILE),
+        ),
         Reason::InstancesDiffer => (
             "the apiservers have different authorizers",
             Some("give all apiservers the same --authorization-mode"),
@@ -129,6 +141,18 @@ mod tests {
         assert_eq!(verdicts.map(LocalVerdict::is_on), [false, true, false]);
         assert_eq!(verdicts.map(LocalVerdict::is_settled), [false, true, true]);
         assert_eq!(verdicts.map(|verdict| verdict.remedy().is_some()), [false, false, true]);
+    }
+
+    #[test]
+    fn named_authorizers_beside_a_file_name_the_flag_that_decides() {
+        let named = Chain::configured(UpstreamAuthorizers::NodeRbac);
+        for is_trusted in [false, true] {
+            let chain = named.limit_to(Chain::none(Reason::AuthorizationConfig), is_trusted);
+            let verdict = LocalVerdict::new(chain, InputState::Watched);
+            assert_eq!((verdict.is_on(), verdict.remedy().is_none()), (is_trusted, is_trusted));
+            assert!(verdict.cause().contains("--trust-authorization-config"), "{verdict:?}");
+            assert!(verdict.is_settled() && !verdict.is_ruled_out_by_cluster(), "{verdict:?}");
+        }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Learns upstream's authorizer chain from `/flagz`, on each new connection and when an instance returns.
 //!
 //! With `auto`, weir evaluates only what every instance shows. Authorizers that the operator has named count unless an instance
-//! shows otherwise, since they are named for apiservers that show nothing.
+//! shows other ones or a file, since they are named for apiservers that show nothing.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -41,7 +41,9 @@ impl RbacReader {
 
     async fn follow_named(&self, named: Chain, connection: &Connection) -> Result<Infallible, ReadError> {
         let apply = || {
-            let chain = self.chains.lock().values().copied().fold(named, Chain::limit_to);
+            let limit =
+                |chain: Chain, shown| chain.limit_to(shown, self.authorizer.trusts_authorization_config);
+            let chain = self.chains.lock().values().copied().fold(named, limit);
             self.local().set_chain(chain);
         };
         // The RBAC objects may arrive before the response.
