@@ -11,7 +11,7 @@
 //! apiserver. For a `preferred` pod a Service chooses instead: it leads to weir, or to the apiserver while no
 //! pod of weir is ready.
 //!
-//! In doubt the webhook leaves a pod unchanged, since a pod that calls the apiserver directly works, and a
+//! If it is unsure, the webhook leaves a pod unchanged, since a pod that calls the apiserver directly works, and a
 //! wrongly routed pod does not.
 
 mod admission;

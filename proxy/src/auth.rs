@@ -12,7 +12,7 @@
 //! | `grants` | the open watches, and when each is reauthorized |
 //! | `local` | the local authorizer, with its indexes of RBAC objects and pods |
 //! | `tasks` | the background work |
-//! | `steps` | the requests to upstream, a local decision, the wait for a reload, a slow review, doubts about open watches, the limits of an earlier allow, and user names for logs and the audit |
+//! | `steps` | the requests to upstream, a local decision, the wait for a reload, a slow review, possible revocations of open watches, the limits of an earlier allow, and user names for logs and the audit |
 //!
 //! weir parses a request once, and uses the result for both the review and the mirror, so the read that it
 //! serves is the read that was allowed. It passes a request through if the apiserver might read its path or

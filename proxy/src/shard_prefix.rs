@@ -96,17 +96,17 @@ impl ShardPrefix {
         for name in &self.names {
             lookups.push(async move { (name, names.resolve(name).await) });
         }
-        let mut doubt = None;
+        let mut unclear = None;
         while let Some((name, found)) = lookups.next().await {
             match found {
                 Ok(found) if found.contains(resource) => return Naming::Named,
                 _ if !may_mean(name, resource) => {}
-                Ok(found) if found.is_empty() => doubt = Some(unknown_name(name, resource)),
+                Ok(found) if found.is_empty() => unclear = Some(unknown_name(name, resource)),
                 Ok(_) => {}
-                Err(status) => doubt = Some(status),
+                Err(status) => unclear = Some(status),
             }
         }
-        doubt.map(Box::new).map_or(Naming::Unnamed, Naming::Unclear)
+        unclear.map(Box::new).map_or(Naming::Unnamed, Naming::Unclear)
     }
 
     /// Fails if discovery lacks a resource that one of the names may stand for once it is there, as a category does.

@@ -8,7 +8,7 @@
 //! Watches that the local authorizer allows need no review. At most their token is authenticated in the round.
 //!
 //! The apiserver never reviews an open watch, which lasts 5 to 10 minutes. So a round need not come sooner than that, unless
-//! weir has a cause for doubt; `doubts` then brings a grant forward. A review that has failed is repeated soon too.
+//! a grant may be revoked; `early_reviews` then brings it forward. A review that has failed is repeated soon too.
 //!
 //! Callers whom an RBAC change may have affected are reviewed at once, and twice more within seconds, because
 //! the apiserver may learn of the change after weir. A denial must be confirmed, since it can be brief: an
@@ -17,7 +17,7 @@
 //! aggregated API. A user with many tokens gets a turn for each token, and can lengthen the round.
 
 mod change;
-mod doubts;
+mod early_reviews;
 pub(super) mod inputs_version;
 mod local;
 mod metrics;
@@ -56,7 +56,7 @@ pub(super) const RBAC_SETTLE_TIME: Duration = Duration::from_secs(3);
 /// A healthy grant is reviewed at least so often within [`RecheckLimits::max_outage`].
 const REVIEWS_PER_LIMIT: u32 = 3;
 
-/// The time between two reviews of an open watch, and between two authentications of its token, without a cause for doubt.
+/// The time between two reviews of an open watch, and between two authentications of its token, without a sign of a revocation.
 pub const RECHECK_INTERVAL: Duration = Duration::from_secs(300);
 /// The default of `--recheck-rate`.
 pub const DEFAULT_RECHECK_RATE: std::num::NonZeroU32 = std::num::NonZeroU32::new(12).unwrap();
@@ -64,7 +64,7 @@ pub const DEFAULT_RECHECK_RATE: std::num::NonZeroU32 = std::num::NonZeroU32::new
 /// The timing of reauthorization.
 #[derive(Clone, Copy, Debug)]
 pub struct RecheckLimits {
-    /// The time between two reviews of a grant that is not in doubt.
+    /// The time between two reviews of a grant without a sign of a revocation.
     pub interval: Duration,
     /// The minimum interval between periodic reviews of a grant.
     pub min_interval: Duration,

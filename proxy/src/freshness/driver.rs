@@ -44,7 +44,7 @@ struct Driver<'a> {
 }
 
 /// Returns a state at or after `wanted`, or without one at or after upstream's current revision. Only `scope`
-/// needs to be fresh, if there is one. `None` if the feed cannot probe or the history is in doubt. The caller sets
+/// needs to be fresh, if there is one. `None` if the feed cannot probe or etcd may have been restored. The caller sets
 /// the timeout.
 pub(super) async fn prove(
     mirror: &Mirror,

@@ -1,6 +1,6 @@
 //! Serves gets without a resourceVersion from a busy mirror, while they are frequent enough to share probes.
 //!
-//! Any doubt passes the get through, without a limiter, a review or an error of weir's own.
+//! A get that the mirror may not serve correctly is passed through, without a limiter, a review or an error of weir's own.
 //!
 //! A single get costs the apiserver no more than a probe. A client that sends one get after another would be
 //! slowed down by each wait for a probe, so its gets are still passed through. These proofs are not counted

@@ -252,7 +252,7 @@ impl FeedHandle {
         self.prove(|| self.probes.tick()).await
     }
 
-    /// The result of a probe, unless the history is in doubt or a custom resource's definition has changed.
+    /// The result of a probe, unless etcd may have been restored or a custom resource's definition has changed.
     async fn prove<T, F: Future<Output = Option<T>>>(&self, probe: impl Fn() -> F) -> Option<T> {
         let ticket = self.definition.request();
         let response = self.consistency.when_verified(probe).await?;

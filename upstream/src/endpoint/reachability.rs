@@ -2,7 +2,7 @@
 //!
 //! A response to weir's own requests does not show that, since a firewall may keep open connections and refuse new ones. For the
 //! same reason, one client's response does not outweigh another's failure: gets can work on an old connection while writes get
-//! none. So once a request has found no connection, only a probe on a new connection removes the doubt.
+//! none. So once a request has found no connection, only a probe on a new connection shows that the instance is reachable.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use super::responsiveness::PROBE_INTERVAL;
 /// How long a response makes probes needless. Each probe costs upstream a TLS handshake.
 const CONFIRMATION_TTL: Duration = Duration::from_secs(10);
 /// The time from the first failed request or unanswered probe until the instance counts as out of reach.
-const MAX_DOUBT: Duration = Duration::from_secs(10);
+const UNREACHABLE_AFTER: Duration = Duration::from_secs(10);
 
 /// The credentials of clients, which select the connections that carry their requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub enum ClientKind {
 pub(crate) struct Reachability {
     confirmed_at: Option<Instant>,
     /// The first failed request or unanswered probe after `confirmed_at`.
-    doubted_since: Option<Instant>,
+    failing_since: Option<Instant>,
     /// Whether a request has found no connection since a probe last succeeded.
     has_failed: bool,
     probed_at: Option<Instant>,
@@ -51,7 +51,7 @@ impl Reachability {
     /// Records that a client's request has found no connection.
     pub(crate) fn record_failure(&mut self, now: Instant) {
         self.has_failed = true;
-        self.doubted_since.get_or_insert(now);
+        self.failing_since.get_or_insert(now);
     }
 
     /// Returns whether a probe may be sent, and if so counts it as unanswered.
@@ -60,20 +60,20 @@ impl Reachability {
             return false;
         }
         self.probed_at = Some(now);
-        self.doubted_since.get_or_insert(now);
+        self.failing_since.get_or_insert(now);
         true
     }
 
     pub(crate) fn is_confirmed(&self, now: Instant) -> bool {
-        !self.is_doubted() && self.confirmed_at.is_some_and(|at| now - at < CONFIRMATION_TTL)
+        !self.is_failing() && self.confirmed_at.is_some_and(|at| now - at < CONFIRMATION_TTL)
     }
 
-    pub(crate) fn is_doubted(&self) -> bool {
-        self.doubted_since.is_some()
+    pub(crate) fn is_failing(&self) -> bool {
+        self.failing_since.is_some()
     }
 
     pub(crate) fn is_lost(&self, now: Instant) -> bool {
-        self.doubted_since.is_some_and(|since| now - since >= MAX_DOUBT)
+        self.failing_since.is_some_and(|since| now - since >= UNREACHABLE_AFTER)
     }
 }
 
@@ -87,9 +87,12 @@ mod tests {
         let mut state = Reachability::default();
         state.record_response(start);
         state.record_failure(start);
-        state.record_response(start + MAX_DOUBT / 2);
-        assert!(!state.is_confirmed(start + MAX_DOUBT / 2) && !state.is_lost(start + MAX_DOUBT / 2));
-        let later = start + MAX_DOUBT;
+        state.record_response(start + UNREACHABLE_AFTER / 2);
+        assert!(
+            !state.is_confirmed(start + UNREACHABLE_AFTER / 2)
+                && !state.is_lost(start + UNREACHABLE_AFTER / 2)
+        );
+        let later = start + UNREACHABLE_AFTER;
         assert!(state.is_lost(later));
         state.record_probe_response(later);
         assert!(state.is_confirmed(later) && !state.is_lost(later));
@@ -101,10 +104,10 @@ mod tests {
         let mut state = Reachability::default();
         assert!(!state.is_lost(start), "an idle instance is not out of reach");
         assert!(state.start_probe(start) && !state.start_probe(start + PROBE_INTERVAL / 2));
-        let later = start + MAX_DOUBT;
+        let later = start + UNREACHABLE_AFTER;
         assert!(state.start_probe(later) && state.is_lost(later));
         state.record_response(later);
         assert!(state.is_confirmed(later) && !state.is_confirmed(later + CONFIRMATION_TTL));
-        assert!(!state.is_lost(later + 100 * MAX_DOUBT));
+        assert!(!state.is_lost(later + 100 * UNREACHABLE_AFTER));
     }
 }

@@ -67,7 +67,7 @@ pub(crate) async fn monitor(upstream: Upstream, events: broadcast::Sender<Instan
             while Arc::ptr_eq(&instances, &upstream.instances()) {
                 sleep(EVENT_INTERVAL).await;
                 upstream.probe_if_quiet();
-                upstream.probe_if_doubted();
+                upstream.probe_if_failing();
                 if monitor.unavailable.load(Ordering::Relaxed) > 0 {
                     monitor.send(InstanceEvent::Unavailable);
                 }

@@ -58,10 +58,10 @@ impl Upstream {
         Ok(())
     }
 
-    /// Probes until a doubt is removed. Otherwise the next check, which may be far off, would fail for an old fault.
-    pub(super) fn probe_if_doubted(&self) {
+    /// Probes a failing instance until it responds. Otherwise the next check, which may be far off, would fail for an old fault.
+    pub(super) fn probe_if_failing(&self) {
         for kind in [ClientKind::Tokens, ClientKind::Certificates] {
-            if self.instances().iter().any(|instance| instance.endpoint.reachability(kind).is_doubted()) {
+            if self.instances().iter().any(|instance| instance.endpoint.reachability(kind).is_failing()) {
                 self.probe_unless_confirmed(kind);
             }
         }

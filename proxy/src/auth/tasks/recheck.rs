@@ -90,7 +90,7 @@ impl Rechecks {
                 if is_blind && was_blind {
                     self.authorizer.hasten_all(caller_key);
                 } else {
-                    self.authorizer.hasten_doubted(caller_key, &caller);
+                    self.authorizer.hasten_possibly_revoked(caller_key, &caller);
                 }
                 tokio::task::consume_budget().await;
             }

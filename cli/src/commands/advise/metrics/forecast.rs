@@ -17,7 +17,7 @@ const MARGIN: f64 = 0.15;
 /// A saving below this share, or below [`LEAST_CORES`], is not worth moving the load to another component.
 const LEAST_SHARE: f64 = 0.2;
 const LEAST_CORES: f64 = 0.1;
-/// Doubtful reads get a warning from this share of the CPU time on.
+/// Uncertain reads get a warning from this share of the CPU time on.
 const NOTABLE_SHARE: f64 = 0.05;
 /// A slower machine is an unlikely cause if the CPU time is so many times that of the counted work.
 const SUSPECT_SCALE: f64 = 3.0;
@@ -114,7 +114,7 @@ impl Forecast {
         let next_step =
             NextStep::new([all_moved.verdict, kubelets_direct.verdict], needs_kubelets, main_resource);
         let mut warnings = warnings(interval, weights, scale);
-        warnings.extend(doubts(all_effect.doubtful / total, &next_step));
+        warnings.extend(uncertainty_warnings(all_effect.uncertain / total, &next_step));
         Self {
             apiservers: interval.apiservers,
             seconds: thousandths(interval.seconds),
@@ -177,14 +177,14 @@ fn warnings(interval: &Interval, weights: &Weights, scale: f64) -> Vec<String> {
 }
 
 /// The warnings about reads whose fate depends on their clients, which metrics do not show.
-fn doubts(doubtful_share: f64, next_step: &NextStep) -> Vec<String> {
+fn uncertainty_warnings(uncertain_share: f64, next_step: &NextStep) -> Vec<String> {
     let mut warnings = Vec::new();
-    if doubtful_share >= NOTABLE_SHARE {
+    if uncertain_share >= NOTABLE_SHARE {
         warnings.push(format!(
             "Small consistent lists and gets take up to {:.0}% of the CPU time. weir serves them only if many \
              clients send them, which the metrics cannot tell, so they raise only the high end of the saving. An \
              audit log shows the clients: `weir advise AUDIT_LOG`.",
-            doubtful_share * 100.0
+            uncertain_share * 100.0
         ));
     }
     if next_step.guide == pollers::GUIDE {
@@ -201,12 +201,12 @@ impl Outcome {
     /// `total` is the weighted time of all the apiserver's work, which has really taken so many `cores`.
     fn new(effect: &Effect, total: f64, cores: f64) -> Self {
         let share = (effect.saved / total).clamp(0.0, 1.0);
-        let doubtful_share = effect.doubtful / total;
+        let uncertain_share = effect.uncertain / total;
         let saving =
-            Range { low: Range::around(share).low, high: Range::around(share + doubtful_share).high };
+            Range { low: Range::around(share).low, high: Range::around(share + uncertain_share).high };
         let verdict = if saving.low > effect.weir_at_most / total {
             Verdict::Pays
-        } else if doubtful_share >= LEAST_SHARE {
+        } else if uncertain_share >= LEAST_SHARE {
             Verdict::CannotTell
         } else if share < LEAST_SHARE || share * cores < LEAST_CORES {
             Verdict::DoesNotPay

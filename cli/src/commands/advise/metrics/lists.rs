@@ -1,4 +1,4 @@
-//! Divides the lists of one resource into those that a mirror surely serves, and the doubtful rest.
+//! Divides the lists of one resource into those that a mirror surely serves, and the uncertain rest.
 //!
 //! A mirror serves a list that needs no proof, and a large one. It serves a small consistent list only to a fleet.
 //! Metrics show neither clients nor the size of each list, but only sums. So as many objects as the sums allow are
@@ -29,7 +29,7 @@ pub(super) struct DividedLists {
     pub(super) served: Lists,
     /// The served lists that need a proof.
     pub(super) proofs: f64,
-    pub(super) doubtful: Lists,
+    pub(super) uncertain: Lists,
 }
 
 impl DividedLists {
@@ -38,7 +38,7 @@ impl DividedLists {
         let requests = count(Counter::Lists);
         let objects = count(Counter::ListedFromCache).max(count(Counter::ListedFromStorage));
         if requests < LEAST_LISTS {
-            return Self { served: Lists::default(), proofs: 0.0, doubtful: Lists { requests, objects } };
+            return Self { served: Lists::default(), proofs: 0.0, uncertain: Lists { requests, objects } };
         }
         let from_cache = count(Counter::CacheLists).max(count(Counter::StorageListsFromCache));
         let without_proof = match interval.counts_consistent_lists {
@@ -53,8 +53,8 @@ impl DividedLists {
         let excess = objects - without_proof * largest - consistent * largest_small;
         let large = (excess / (largest - largest_small).max(1.0)).clamp(0.0, consistent);
         let small = consistent - large;
-        let doubtful = Lists { requests: small, objects: objects.min(small * largest_small) };
-        let served = Lists { requests: requests - small, objects: objects - doubtful.objects };
-        Self { served, proofs: large, doubtful }
+        let uncertain = Lists { requests: small, objects: objects.min(small * largest_small) };
+        let served = Lists { requests: requests - small, objects: objects - uncertain.objects };
+        Self { served, proofs: large, uncertain }
     }
 }

@@ -44,7 +44,7 @@ pub(super) struct Effect {
     /// The apiserver's time that is saved, less the time of weir's own requests. It can be negative.
     pub(super) saved: f64,
     /// The apiserver's time for reads that weir serves to some clients only, and that is not part of `saved`.
-    pub(super) doubtful: f64,
+    pub(super) uncertain: f64,
     /// weir's own time.
     pub(super) weir: f64,
     pub(super) weir_at_most: f64,
@@ -52,13 +52,13 @@ pub(super) struct Effect {
 
 impl Effect {
     fn new(saved: f64, weir: f64) -> Self {
-        Self { saved, doubtful: 0.0, weir, weir_at_most: weir * WEIR_MARGIN }
+        Self { saved, uncertain: 0.0, weir, weir_at_most: weir * WEIR_MARGIN }
     }
 
     /// Adds a share of another effect.
     fn add(&mut self, share: f64, other: &Self) {
         self.saved += share * other.saved;
-        self.doubtful += share * other.doubtful;
+        self.uncertain += share * other.uncertain;
         self.weir += share * other.weir;
         self.weir_at_most += share * other.weir_at_most;
     }
@@ -144,7 +144,7 @@ impl<'a> Estimate<'a> {
         effect.add(self.moved_share(work.resource, counts, Counter::Lists), &self.of_lists(work));
         if work.changes >= BUSY_CHANGES_PER_SECOND * seconds && work.gets >= SHARED_GETS_PER_SECOND * seconds
         {
-            effect.doubtful += watch_share * work.get_time(apiserver);
+            effect.uncertain += watch_share * work.get_time(apiserver);
         }
         effect
     }
@@ -164,15 +164,15 @@ impl<'a> Estimate<'a> {
 
     fn of_lists(&self, work: &Work<'_>) -> Effect {
         let Weights { apiserver, weir, .. } = self.weights;
-        let DividedLists { served, proofs, doubtful } = work.lists;
+        let DividedLists { served, proofs, uncertain } = work.lists;
         let reviews = self.reviews(served.requests);
         let effect = Effect::new(
             served.time(apiserver) - proofs * apiserver.list - reviews * apiserver.review,
             served.requests * weir.watch
-                + (served.objects + doubtful.objects) * weir.initial_event
+                + (served.objects + uncertain.objects) * weir.initial_event
                 + (proofs + reviews) * weir.passed_request,
         );
-        Effect { doubtful: doubtful.time(apiserver), ..effect }
+        Effect { uncertain: uncertain.time(apiserver), ..effect }
     }
 
     /// The readers of Events are pods, which move in either setup. Each read may need a probe.

@@ -67,7 +67,7 @@ impl<'a> Work<'a> {
 
     /// The time for lists, and for opening watches and sending their initial events.
     pub(super) fn listing_time(&self, weights: &ApiserverWeights) -> f64 {
-        self.opening_time(weights) + self.lists.served.time(weights) + self.lists.doubtful.time(weights)
+        self.opening_time(weights) + self.lists.served.time(weights) + self.lists.uncertain.time(weights)
     }
 
     /// The time for opening watches and sending their initial events.
@@ -100,7 +100,7 @@ impl<'a> Work<'a> {
 
     /// The requests for objects that weir would pass through.
     pub(super) fn passed_requests(&self) -> f64 {
-        self.lists.doubtful.requests + self.gets + self.writes
+        self.lists.uncertain.requests + self.gets + self.writes
     }
 
     pub(super) fn credential_requests(&self) -> f64 {

@@ -10,12 +10,12 @@ use crate::auth::Authorizer;
 use crate::auth::caller::Caller;
 use crate::auth::decisions::CallerKey;
 
-/// An allow that comes this soon after a revocation leaves the doubt, since it may be from an apiserver that lags.
+/// An allow that comes this soon after a revocation proves nothing, since it may be from an apiserver that lags.
 const UPSTREAM_LAG: Duration = Duration::from_secs(30);
 
 impl Authorizer {
     /// Brings forward a caller's reviews and authentication, where its credential or a permission may have ended.
-    pub(in crate::auth) fn hasten_doubted(&self, caller_key: CallerKey, caller: &Caller) {
+    pub(in crate::auth) fn hasten_possibly_revoked(&self, caller_key: CallerKey, caller: &Caller) {
         self.follow_pod_of(caller);
         let claims = Claims::of(caller);
         let is_certificate_invalid = matches!(caller, Caller::User(user) if !user.is_verified());

@@ -1,4 +1,4 @@
-//! Brings the grants that are in doubt forward in the periodic round, to [`RecheckLimits::min_interval`] after their last allow.
+//! Brings possibly revoked grants forward in the periodic round, to [`RecheckLimits::min_interval`] after their last allow.
 //!
 //! [`RecheckLimits::min_interval`]: super::RecheckLimits::min_interval
 
@@ -18,13 +18,13 @@ impl WatchGrants {
         state.round.callers().filter_map(|key| Some((key, state.callers.get(&key)?.caller.clone()))).collect()
     }
 
-    /// Brings forward those of a caller's reviews that `is_in_doubt` selects by user, attributes, namespace and the time
+    /// Brings forward those of a caller's reviews that `may_be_revoked` selects by user, attributes, namespace and the time
     /// of the last allow.
     pub(in crate::auth) fn hasten_reviews_if(
         &self,
         caller_key: CallerKey,
         now: Instant,
-        is_in_doubt: impl Fn(Option<&Identity>, Option<&Attributes>, &str, Instant) -> bool,
+        may_be_revoked: impl Fn(Option<&Identity>, Option<&Attributes>, &str, Instant) -> bool,
     ) {
         let mut state = self.state.lock();
         let Some(grants) = state.callers.get(&caller_key) else { return };
@@ -35,7 +35,12 @@ impl WatchGrants {
             let is_waiting = matches!(shared.due, Due::Round(at) if at > now + self.limits.min_interval);
             let read = &shared.attributes;
             (is_waiting
-                && is_in_doubt(grants.identity.as_deref(), read.local(), read.namespace(), shared.allowed_at))
+                && may_be_revoked(
+                    grants.identity.as_deref(),
+                    read.local(),
+                    read.namespace(),
+                    shared.allowed_at,
+                ))
             .then_some((*key, min_interval))
         });
         for (key, at) in hastened.collect::<Vec<_>>() {
@@ -44,17 +49,17 @@ impl WatchGrants {
         }
     }
 
-    /// Brings forward a caller's authentication if `is_in_doubt` says so of the time of the last one.
+    /// Brings forward a caller's authentication if `may_be_revoked` says so of the time of the last one.
     pub(in crate::auth) fn hasten_authentication_if(
         &self,
         caller_key: CallerKey,
-        is_in_doubt: impl FnOnce(Instant) -> bool,
+        may_be_revoked: impl FnOnce(Instant) -> bool,
     ) {
         let mut state = self.state.lock();
         let Some(grants) = state.callers.get(&caller_key) else { return };
         let is_waiting = grants.authentication_due.is_some() && grants.attempted_at.is_none();
         let last = grants.authentication.as_ref().map(|known| known.sent_at);
-        if let Some(last) = last.filter(|last| is_waiting && is_in_doubt(*last))
+        if let Some(last) = last.filter(|last| is_waiting && may_be_revoked(*last))
             && state.schedule_authentication(caller_key, last + self.limits.min_interval)
         {
             self.wake_rechecks();
