@@ -1,6 +1,6 @@
 //! Decides how long a read waits for a mirror that is loading, or for a permit to go upstream instead.
 //!
-//! Most mirrors load within the grace period, and then spare upstream a whole burst. After it, a read takes
+//! Most mirrors load within the passthrough delay, and then spare upstream a whole burst. After it, a read takes
 //! whichever comes first: the mirror or a permit.
 //!
 //! A Table or a streaming list of a whole resource waits for the mirror even if a place is free, because the
@@ -20,8 +20,9 @@ use crate::flow_control::Rejection;
 use crate::flow_control::fallback::{FallbackPermit, ListSize};
 use crate::mirror::registry::MirrorState;
 
-/// The grace periods of a WatchList of a whole resource. Upstream would repeat the work that it does for the feed.
-const INFORMER_GRACE_PERIODS: u32 = 5;
+/// A WatchList of a whole resource waits this many passthrough delays, since upstream would repeat the work that it
+/// does for the feed.
+const INFORMER_DELAY_FACTOR: u32 = 5;
 
 impl Proxy {
     /// Waits for a permit to pass the read through. `None` if its mirror stops loading first.
@@ -49,12 +50,12 @@ impl Proxy {
         let limiter = &self.flow_control.fallback;
         let is_informer =
             request.reads_everything() && request.query.get("sendInitialEvents") == Some("true");
-        let periods = if is_informer { INFORMER_GRACE_PERIODS } else { 1 };
-        let grace = (periods * self.options.grace).min(context.time_left() / 4);
+        let factor = if is_informer { INFORMER_DELAY_FACTOR } else { 1 };
+        let delay = (factor * self.options.passthrough_delay).min(context.time_left() / 4);
         let size = ListSize::guess(request);
         if request.is_watch() || request.has_shard_selector() {
             let permit = async {
-                sleep(grace).await;
+                sleep(delay).await;
                 if self.needs_mirror(context).await {
                     return pending().await;
                 }
@@ -71,7 +72,7 @@ impl Proxy {
         // Upstream is printing the same rows for the feed.
         let is_whole_table = id.representation.has_columns() && request.reads_everything();
         context
-            .take_place(limiter, size, Alternative::Load { takes_free_place: !is_whole_table, delay: grace })
+            .take_place(limiter, size, Alternative::Load { takes_free_place: !is_whole_table, delay })
             .await
     }
 }

@@ -21,12 +21,12 @@ pub const MAX_DIRECT_OBJECTS: usize = 200;
 /// The default of `--direct-reads`.
 pub const DEFAULT_DIRECT_READS: u32 = 100;
 
-const DEFAULT_GRACE: Duration = Duration::from_secs(1);
+const DEFAULT_PASSTHROUGH_DELAY: Duration = Duration::from_secs(1);
 const DEFAULT_REVIEW_WAIT: Duration = Duration::from_secs(1);
 const DEFAULT_LOAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 // A waiting read gets its chance to be passed through before the wait fails.
-const _: () = assert!(DEFAULT_GRACE.as_millis() < DEFAULT_LOAD_TIMEOUT.as_millis());
+const _: () = assert!(DEFAULT_PASSTHROUGH_DELAY.as_millis() < DEFAULT_LOAD_TIMEOUT.as_millis());
 const _: () = assert!(DEFAULT_REVIEW_WAIT.as_millis() < QUEUE_TIMEOUT.as_millis());
 const _: () = assert!(DEFAULT_REVIEW_WAIT.as_millis() < REVIEW_TIMEOUT.as_millis());
 
@@ -59,7 +59,7 @@ pub struct ProxyOptions {
     /// How many small reads a second go upstream instead of waiting for a proof.
     pub direct_reads: u32,
     /// How long a read waits for a loading mirror, or for memory, before it also waits for a fallback permit.
-    pub grace: Duration,
+    pub passthrough_delay: Duration,
     /// How long a read waits for its review, before it also waits for a fallback permit.
     pub review_wait: Duration,
     /// How long a read waits for its mirror or a fallback permit, before it gets 429.
@@ -73,7 +73,7 @@ impl Default for ProxyOptions {
         Self {
             fallback_watches: DEFAULT_FALLBACK_WATCHES,
             direct_reads: DEFAULT_DIRECT_READS,
-            grace: DEFAULT_GRACE,
+            passthrough_delay: DEFAULT_PASSTHROUGH_DELAY,
             review_wait: DEFAULT_REVIEW_WAIT,
             load_timeout: DEFAULT_LOAD_TIMEOUT,
             is_universal_name: |_| false,

@@ -130,7 +130,7 @@ async fn excluded_resources_are_not_mirrored_on_demand() {
 async fn loading_pods(seed: u64) -> (World, Collection) {
     let world = World::with(seed, |settings| {
         settings.mirrors = Vec::new();
-        settings.grace = Duration::ZERO;
+        settings.passthrough_delay = Duration::ZERO;
         settings.shape.pods = 400;
     })
     .await;

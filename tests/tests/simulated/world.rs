@@ -89,7 +89,7 @@ pub(crate) struct Settings {
     /// The timeout of a freshness proof; `None` for weir's default.
     pub(crate) proof_timeout: Option<Duration>,
     /// How long a read waits before it may be passed through.
-    pub(crate) grace: Duration,
+    pub(crate) passthrough_delay: Duration,
     /// The budget of direct reads. With none, every consistent read takes a proof.
     pub(crate) direct_reads: u32,
     /// Gets the checks of `/readyz?serving`.
@@ -200,7 +200,7 @@ impl Settings {
             preloads: Vec::new(),
             idle: IDLE_TIMEOUT,
             proof_timeout: None,
-            grace: ProxyOptions::default().grace,
+            passthrough_delay: ProxyOptions::default().passthrough_delay,
             direct_reads: DEFAULT_DIRECT_READS,
             readiness: None,
             fallback_watches: ProxyOptions::default().fallback_watches,
@@ -299,8 +299,9 @@ impl Settings {
         spawn_authorization(&authorizer, self.recheck_qps, &upstream, mirrors, lifecycle);
         let metrics = Metrics::new("tests", lifecycle);
         let passthrough = Passthrough::new(upstream.clone(), lifecycle.clone(), Drain::new());
-        let Self { grace, direct_reads, fallback_watches, .. } = *self;
-        let options = ProxyOptions { fallback_watches, direct_reads, grace, ..ProxyOptions::default() };
+        let Self { passthrough_delay, direct_reads, fallback_watches, .. } = *self;
+        let options =
+            ProxyOptions { fallback_watches, direct_reads, passthrough_delay, ..ProxyOptions::default() };
         let parts = ProxyParts {
             mirrors: mirrors.clone(),
             authorizer: authorizer.clone(),

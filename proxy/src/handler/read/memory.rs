@@ -21,16 +21,16 @@ impl MirrorRead<'_> {
     pub(super) async fn pass_without_memory(&self, scope: &ReadScope) -> Result<Verdict, Status> {
         loop {
             self.context.guard.until_reserving().await;
-            let verdict = Box::pin(self.pass_after_grace(scope)).await;
+            let verdict = Box::pin(self.pass_after_delay(scope)).await;
             if self.context.guard.is_reserving() {
                 return Ok(verdict?);
             }
         }
     }
 
-    async fn pass_after_grace(&self, scope: &ReadScope) -> Result<Verdict, Rejection> {
+    async fn pass_after_delay(&self, scope: &ReadScope) -> Result<Verdict, Rejection> {
         let deadline = self.context.wait_deadline();
-        sleep(self.proxy.options.grace).await;
+        sleep(self.proxy.options.passthrough_delay).await;
         if self.mirror.is_events() {
             return Ok(Verdict::free(Pass::NoListMemory));
         }

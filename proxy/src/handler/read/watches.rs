@@ -30,9 +30,9 @@ use crate::shards::item::Transfer;
 const RELOAD_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long a watch from below the first list waits to learn whether it has missed a change. It takes about 1 s.
 const GAP_TIMEOUT: Duration = Duration::from_secs(10);
-/// The grace periods after which that watch is passed through if it can be, since a kind without a watch cache never
+/// The passthrough delays after which that watch is passed through if it can be, since a kind without a watch cache never
 /// tells. A watch that arrives during the read of a later revision needs two.
-const GAP_GRACE_PERIODS: u32 = 3;
+const GAP_DELAY_FACTOR: u32 = 3;
 
 impl MirrorRead<'_> {
     pub(super) async fn watch(&self, scope: &ReadScope, options: &ListOptions) -> Result<Verdict, Status> {
@@ -62,13 +62,13 @@ impl MirrorRead<'_> {
             };
         }
         if matches!(outcome, WatchOutcome::Pass(Pass::TooOld)) {
-            let grace = sleep(GAP_GRACE_PERIODS * self.proxy.options.grace);
+            let delay = sleep(GAP_DELAY_FACTOR * self.proxy.options.passthrough_delay);
             tokio::select! {
                 biased;
                 is_known = Box::pin(self.learn_gap(&request)) => if is_known {
                     outcome = Box::pin(self.start(scope, &request)).await?;
                 },
-                Some(permit) = Box::pin(grace.then(|()| self.permit_below_floor())) => {
+                Some(permit) = Box::pin(delay.then(|()| self.permit_below_floor())) => {
                     return Ok(Verdict::admitted(Pass::TooOld, permit));
                 }
             }
