@@ -32,6 +32,7 @@ use weir_shard_node::{Detail, Differences, ScopeContent};
 use self::counts::CheckCounts;
 use self::suspension::Suspension;
 use super::Mirror;
+use crate::peers::feeds::CHECK_TIMEOUT;
 
 /// The interval of periodic checks. A feed makes a check of its own after each break in contact.
 pub const CHECK_INTERVAL: Duration = Duration::from_secs(3_600);
@@ -40,8 +41,6 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(300);
 /// The minimum delay before a check that a mismatch triggers. On a busy mirror, every other comparison
 /// reports one.
 const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// The timeout for the mirror to reach the list's revision, and for a sample of built-in objects.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 /// The polling interval while nodes drop an invalidated history.
 const REBUILD_POLL_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -25,6 +25,8 @@ use super::peer::Peer;
 
 /// The timeout of a proof request to one node. Callers may give up or pass through sooner.
 pub(crate) const PROVE_RPC_TIMEOUT: Duration = Duration::from_secs(3);
+/// The timeout for a check's sample of whole objects, and for the mirror to reach a sample's revision.
+pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Peers {
     /// Asks every node for its status of a mirror's feed, at no cost to upstream.
@@ -89,11 +91,16 @@ impl Peer {
 
     /// `None` if the node cannot be reached, falls silent or is late.
     async fn call_prove(&self, request: &ProveRequest) -> Option<Result<Response<wire::Proof>, Status>> {
+        // Only the checks ask for digests. No read waits for them, and upstream has to send whole objects.
+        let limit = match request {
+            ProveRequest::Probe { prove, .. } if prove.wants_digests => CHECK_TIMEOUT,
+            _ => PROVE_RPC_TIMEOUT,
+        };
         let call = async { Some(self.feed().await.ok()?.prove(request.to_request()).await) };
         tokio::select! {
             biased;
             () = self.until_unheard() => None,
-            result = tokio::time::timeout(PROVE_RPC_TIMEOUT, Box::pin(call)) => result.ok()?,
+            result = tokio::time::timeout(limit, Box::pin(call)) => result.ok()?,
         }
     }
 

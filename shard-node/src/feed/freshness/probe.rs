@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tracing::debug;
+use tracing::{debug, warn};
 use weir_core::ResourceVersion;
 use weir_core::mirror::MirrorSpec;
 use weir_upstream::Connection;
@@ -67,10 +67,15 @@ impl Probe {
                 if affects_only_the_probe(&error, is_scope_probe)
                     || (is_sample && matches!(error, RequestError::Body { .. })) =>
             {
-                let is_server_error = error.code().is_some_and(|code| code >= 500);
+                // Samples are minutes apart, so two failures do not show that the probes between them would fail.
+                let is_server_error = !is_sample && error.code().is_some_and(|code| code >= 500);
                 let rejection = Some(ProbeRejection { is_server_error, retry_after: error.retry_after() });
                 let error: &dyn std::error::Error = &error;
-                debug!(error, "upstream rejected a freshness probe");
+                if is_sample {
+                    warn!(error, "cannot sample objects; the mirror may keep outdated defaults");
+                } else {
+                    debug!(error, "upstream rejected a freshness probe");
+                }
                 Ok(ProbeResponse { rejection, ..empty })
             }
             result => Ok(result?),

@@ -171,6 +171,36 @@ async fn clients_notice_no_sample_that_is_slow_and_it_is_repeated() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_shard_node_has_time_for_a_sample_of_large_objects() {
+    let world = start(Topology::Nodes).await;
+    let nodes = world.collection("nodes");
+    add_default(&world, "first").await;
+    let size = world.upstream(0).get("/api/v1/nodes?limit=200").await.text().len();
+    let instance = world.sim.instance(world.feed_instance(&nodes).await);
+    instance.throttle_only(RequestFilter::both("list", nodes.id), Some(u32::try_from(size / 10).unwrap()));
+    pass_minutes(&world, 10).await;
+    assert!(count_defaults(&world, "first").await > 210);
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_rejected_samples_of_a_busy_mirror_cost_no_list() {
+    let world = start(Topology::OneProcess).await;
+    let nodes = world.collection("nodes");
+    let instance = world.sim.instance(world.feed_instance(&nodes).await);
+    let mark = world.mark();
+    instance.refuse(RequestFilter::both("list", nodes.id), 2, 500);
+    // The writes keep the feed from sending a probe of its own between the samples.
+    for _ in 0..(2 * SAMPLE_MINUTES + 1) * 30 {
+        world.touch_node();
+        sleep(Duration::from_secs(2)).await;
+    }
+    let requests = world.since(mark);
+    let is_list = |uri: &str| uri.starts_with("/api/v1/nodes") && !uri.contains("watch=");
+    let lists = requests.iter().filter(|line| is_list(&line.uri)).count();
+    assert!(lists >= 2 && lists == samples_since(&world, "nodes", mark), "{requests:#?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn clients_notice_no_sample_that_is_rejected() {
     for code in [429, 500] {
         let world = start(Topology::OneProcess).await;
