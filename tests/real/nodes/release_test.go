@@ -54,7 +54,8 @@ func logWeirOnFailure(t *testing.T) {
 	t.Cleanup(func() {
 		if t.Failed() {
 			out, _ := shell.Run(`kubectl --namespace weir get pods,endpointslices --output wide
-				kubectl --namespace weir logs --selector app.kubernetes.io/name=weir --prefix --tail 15`)
+				kubectl --namespace weir get events --field-selector type=Warning
+				kubectl --namespace weir logs --selector app.kubernetes.io/name=weir --all-containers --ignore-errors --prefix --tail 15`)
 			t.Log(out)
 		}
 	})
