@@ -4,7 +4,7 @@
 //! Between two pipes, as in a container, [`io::copy`] moves the bytes inside the kernel. So this process holds no event
 //! that it could lose when it is killed. The writer keeps the pipe and its content until the next reader comes.
 
-use std::fs::File;
+use std::fs::{File, create_dir_all};
 use std::io::{self, Write};
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
@@ -24,8 +24,8 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct AuditPipeArguments {
-    /// Named pipe to read, which is created if it is missing. After a signal, the copy goes on until the writer has
-    /// closed it.
+    /// Named pipe to read, which is created with its directory if it is missing. After a signal, the copy goes on until
+    /// the writer has closed it.
     #[arg(value_name = "PIPE")]
     pipe: PathBuf,
     /// Exit once the pipe exists.
@@ -73,8 +73,11 @@ async fn copy(mut pipe: Receiver, path: &Path, mut signals: Signals) -> io::Resu
     }
 }
 
-/// Creates the pipe unless it exists. Only its owner may read or write it.
+/// Creates the pipe and its directory unless they exist. Only its owner may read or write the pipe.
 fn create(path: &Path) -> io::Result<()> {
+    if let Some(directory) = path.parent() {
+        create_dir_all(directory)?;
+    }
     let created = make_fifo(path);
     match path.metadata() {
         Ok(metadata) if metadata.file_type().is_fifo() => Ok(()),

@@ -25,7 +25,7 @@ fn create(pipe: &Path) -> Output {
 }
 
 fn new_pipe(directory: &TempDir) -> PathBuf {
-    let pipe = directory.path().join("pipe");
+    let pipe = directory.path().join("weir/pipe");
     assert!(create(&pipe).status.success());
     pipe
 }
@@ -83,7 +83,7 @@ fn an_existing_pipe_is_kept_and_any_other_file_is_refused() {
     let directory = TempDir::new().unwrap();
     assert!(create(&new_pipe(&directory)).status.success());
     std::fs::write(directory.path().join("file"), "kept").unwrap();
-    for (name, message) in [("file", "is not a named pipe"), ("missing/pipe", "No such file")] {
+    for (name, message) in [("file", "is not a named pipe"), ("file/pipe", "File exists")] {
         let output = create(&directory.path().join(name));
         let error = String::from_utf8(output.stderr).unwrap();
         assert!(

@@ -2,10 +2,11 @@
 
 {{/*
 The pipe between weir and the container `audit`. The containers of a pod share /dev/shm, which outlasts their restarts.
-With an emptyDir instead, `kubectl drain` would refuse to evict the pod.
+With an emptyDir instead, `kubectl drain` would refuse to evict the pod. Only the sidecar creates the pipe's directory, so
+a weir with a /dev/shm of its own fails to start, and does not write a file that nobody reads.
 */}}
 {{- define "weir.auditPipe" -}}
-/dev/shm/weir-audit
+/dev/shm/weir/audit
 {{- end }}
 
 {{/*
@@ -18,7 +19,7 @@ sink. `args` are its flags. Takes (list $ COMPONENT). The values that `helm upgr
 {{- $sink := ($values.audit).sink | default "" }}
 {{- $isOff := eq (toString $values.defaultAudit) "false" }}
 {{- $namesResources := regexMatch "(^| )--audit[= ]" $extra }}
-{{- $namesSink := regexMatch "(^| )--audit-(log-path|webhook-config-file)[= ]" $extra }}
+{{- $namesSink := regexMatch "(^| )--audit-(log-path|webhook-config-file)[= ][^ ]" $extra }}
 {{- $hasEvents := or $namesResources $namesSink (not (or $isOff (regexMatch "(^| )--no-default-audit( |$)" $extra))) }}
 {{- $mirrorsSecrets := or (has "secrets" (concat $values.mirror (include "weir.preloaded" (first .) | fromJsonArray)))
   (regexMatch "(?i)(^| )--(mirror|preload)[= ]([^ ]*,)?secrets?([,: ]|$)" $extra) }}
@@ -56,7 +57,7 @@ sink. `args` are its flags. Takes (list $ COMPONENT). The values that `helm upgr
   restartPolicy: Always
   {{- include "weir.image" . | nindent 2 }}
   args: [audit-pipe, {{ include "weir.auditPipe" . }}]
-  # weir starts after this hook, so it finds the pipe and creates no file in its place.
+  # weir starts after this hook, so it finds the pipe.
   lifecycle:
     postStart:
       exec:

@@ -87,12 +87,12 @@ spec:
           restartPolicy: Always
           image: "weir:0.7.0"
           imagePullPolicy: IfNotPresent
-          args: [audit-pipe, /dev/shm/weir-audit]
-          # weir starts after this hook, so it finds the pipe and creates no file in its place.
+          args: [audit-pipe, /dev/shm/weir/audit]
+          # weir starts after this hook, so it finds the pipe.
           lifecycle:
             postStart:
               exec:
-                command: [weir, audit-pipe, --create-only, /dev/shm/weir-audit]
+                command: [weir, audit-pipe, --create-only, /dev/shm/weir/audit]
           # Most of the memory is for the runtime, while it starts the hook.
           resources:
             requests:
@@ -122,7 +122,7 @@ spec:
             - --peer-ca=/etc/weir/peer/ca.crt
             - --peer-cert=/etc/weir/peer/tls.crt
             - --peer-key=/etc/weir/peer/tls.key
-            - --audit-log-path=/dev/shm/weir-audit
+            - --audit-log-path=/dev/shm/weir/audit
             - --audit=
             - --admin=:9090
             - --in-cluster

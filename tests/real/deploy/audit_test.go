@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	auditPipe   = "/dev/shm/weir-audit"
+	auditPipe   = "/dev/shm/weir/audit"
 	toContainer = "--audit-log-path=" + auditPipe
 	toWebhook   = "--audit-webhook-config-file=/etc/weir/audit-webhook/kubeconfig"
 	withSecrets = "preload={secrets:protobuf},"
@@ -59,6 +59,7 @@ func TestMirroredSecretsNeedAChoiceOfSink(t *testing.T) {
 		withSecrets + "audit=null",
 		withSecrets + "defaultAudit=false,serve.extraArgs={--audit=secrets}",
 		withSecrets + "proxy.extraArgs={--audit-log-path=-}",
+		withSecrets + "serve.extraArgs={--audit-log-path=}",
 		`serve.extraArgs={--preload=pods\,secrets:json}`,
 	} {
 		_, err := template(t, namespace, "--set", set)

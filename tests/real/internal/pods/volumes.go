@@ -35,7 +35,7 @@ func (p *Pod) Path(path string) string { return filepath.Join(p.dir, path) }
 func (p *Pod) mountVolumes(t testing.TB, c *cluster.Cluster) *strings.Replacer {
 	t.Helper()
 	// Each pod has its own. No sidecar runs here, so weir writes its audit events to a file in place of their pipe.
-	p.write(t, sharedMemoryDir, nil)
+	p.write(t, sharedMemoryDir+"/weir", nil)
 	paths := []string{sharedMemoryDir, p.Path(sharedMemoryDir)}
 	for _, mount := range p.Container.VolumeMounts {
 		at := slices.IndexFunc(p.Template.Spec.Volumes, func(volume corev1.Volume) bool { return volume.Name == mount.Name })
