@@ -84,9 +84,7 @@ impl Reflector {
             ReleasePrerequisite::Nothing => None,
             // The digest does not cover the column definitions, and only a list renews them.
             ReleasePrerequisite::Digest if self.spec.id.representation.has_columns() => None,
-            ReleasePrerequisite::Digest => {
-                compute_digest(connection, &self.spec, release, position, self.timeouts.response).await?
-            }
+            ReleasePrerequisite::Digest => self.compute_digest(connection, release, position).await?,
             ReleasePrerequisite::List => None,
         };
         if prerequisite != ReleasePrerequisite::Nothing && digest.is_none() {
@@ -102,6 +100,37 @@ impl Reflector {
             with_timeout(self.timeouts.response, discovery::release(connection, &self.spec)).await??;
         self.release = release.or(self.release);
         Ok(())
+    }
+
+    /// Computes the digest of the collection at a revision, as this connection's release serializes it. `None` if
+    /// the revision is compacted or not reached yet.
+    async fn compute_digest(
+        &mut self,
+        connection: &Connection,
+        release: Release,
+        at: ResourceVersion,
+    ) -> Result<Option<MirrorDigest>, ReadError> {
+        // Subscribers stay with a feed that lists. Another feed would not know that they need a digest.
+        let _listing = self.feed.health.on_list();
+        let mut pager = ListPager::start(&self.spec, ListId(0), PAGE_SIZE).exactly(at);
+        let mut retry = PageRetry::new(connection, &self.spec, Some(release));
+        let mut digest = MirrorDigest::new(at);
+        let mut is_complete = false;
+        while !is_complete {
+            let page = match with_timeout(self.timeouts.response, pager.next_page(retry.connection())).await?
+            {
+                Err(ListingError::Request(error)) if matches!(error.code(), Some(410 | 504)) => {
+                    return Ok(None);
+                }
+                page => retry.check(page).await?,
+            };
+            let Some(page) = page else { continue };
+            self.feed.health.on_page();
+            is_complete = page.chunks.iter().any(|chunk| chunk.is_last);
+            page.chunks.iter().flat_map(|chunk| &chunk.objects).for_each(|object| digest.add(object));
+        }
+        info!(resource = %self.spec.id, %at, "switching to another apiserver release");
+        Ok(Some(digest))
     }
 
     /// Plans a relist for all subscribers, once upstream's revision has passed `position`. Stores would
@@ -141,30 +170,4 @@ async fn try_watch(
     let first_event =
         async { FeedWatch::open(connection, spec, after, CATCH_UP_TIMEOUT_SECONDS).await?.next().await };
     timeout(EXPIRY_TIMEOUT, first_event).await.map_or(Ok(()), |result| result.map(drop))
-}
-
-/// Computes the digest of the collection at a revision, as this connection's release serializes it. `None` if
-/// the revision is compacted or not reached yet. The timeout applies to each page.
-async fn compute_digest(
-    connection: &Connection,
-    spec: &MirrorSpec,
-    release: Release,
-    at: ResourceVersion,
-    page_timeout: Duration,
-) -> Result<Option<MirrorDigest>, ReadError> {
-    let mut pager = ListPager::start(spec, ListId(0), PAGE_SIZE).exactly(at);
-    let mut retry = PageRetry::new(connection, spec, Some(release));
-    let mut digest = MirrorDigest::new(at);
-    let mut is_complete = false;
-    while !is_complete {
-        let page = match with_timeout(page_timeout, pager.next_page(retry.connection())).await? {
-            Err(ListingError::Request(error)) if matches!(error.code(), Some(410 | 504)) => return Ok(None),
-            page => retry.check(page).await?,
-        };
-        let Some(page) = page else { continue };
-        is_complete = page.chunks.iter().any(|chunk| chunk.is_last);
-        page.chunks.iter().flat_map(|chunk| &chunk.objects).for_each(|object| digest.add(object));
-    }
-    info!(resource = %spec.id, %at, "switching to another apiserver release");
-    Ok(Some(digest))
 }

@@ -171,7 +171,7 @@ async fn clients_notice_no_sample_that_is_slow_and_it_is_repeated() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_shard_node_has_time_for_a_sample_of_large_objects() {
+async fn shard_nodes_wait_for_a_slow_sample_and_a_slow_comparison() {
     let world = start(Topology::Nodes).await;
     let nodes = world.collection("nodes");
     add_default(&world, "first").await;
