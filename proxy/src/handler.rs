@@ -137,8 +137,9 @@ impl Proxy {
         let credential = Credential::of(&parts);
         let user = self.identify(&mut parts, credential.as_ref()).await;
         let prefix = ShardPrefix::strip(&mut parts);
-        let read = ReadRequest::parse(&parts);
-        let is_websocket_watch = read.is_ok() && asks_for_upgrade(&parts);
+        let is_upgrade = asks_for_upgrade(&parts);
+        let read = ReadRequest::parse(&parts, is_upgrade);
+        let is_websocket_watch = read.is_ok() && is_upgrade;
         if is_websocket_watch {
             // The server cuts the body into frames.
             parts.headers.remove(ACCEPT_ENCODING);
@@ -217,7 +218,8 @@ impl Proxy {
         };
         *guard = None;
         parts.extensions.insert(ignored);
-        let (outcome, admitted) = self.admit_and_serve(&parts, &ReadRequest::parse(&parts)).await;
+        let (outcome, admitted) =
+            self.admit_and_serve(&parts, &ReadRequest::parse(&parts, asks_for_upgrade(&parts))).await;
         *guard = admitted;
         self.carry_out(outcome, parts, None).await
     }

@@ -1,8 +1,8 @@
 //! The proxy: serves lists and watches from mirrors, and passes everything else through.
 //!
 //! A request passes these layers, each of which imports only later ones: [`server`] (connections), [`handler`]
-//! (the steps of a request), [`response`], [`freshness`], [`flow_control`], [`audit`] and [`request`].
-//! [`observe`] counts it for the metrics and the access log.
+//! (the steps of a request), [`response`], [`freshness`], [`flow_control`] and [`audit`]. [`weir_reads`] parses it,
+//! and [`observe`] counts it for the metrics and the access log.
 //!
 //! Events flow the other way. [`peers`] tracks remote shard nodes, [`link`] connects to one local or remote
 //! shard, [`shards`] reads from one replica of each, [`merge`] orders their events, and [`hub`] shares them
@@ -34,13 +34,11 @@ mod merge;
 mod metrics;
 mod mirror;
 mod observe;
-mod pass;
 mod passthrough;
 mod peers;
 mod readers;
 mod replay_limit;
 mod replica_rule;
-mod request;
 mod response;
 #[cfg(test)]
 #[path = "../../fuzz/seeds.rs"]
@@ -48,6 +46,8 @@ mod seeds;
 mod server;
 mod shard_prefix;
 mod shards;
+
+use weir_reads::{pass, request};
 
 pub use audit::console::Console;
 pub use audit::file::{FileOptions, LogFile};
@@ -82,10 +82,9 @@ pub use mirror::status::ReplicaReport;
 pub use observe::{
     AccessLog, Observer, PassedTotal, RequestRecord, RequestSink, RequestTotal, Source, Stage,
 };
-pub use pass::{Pass, PassReason, Refusal};
 pub use passthrough::Passthrough;
 pub use peers::Peers;
-pub use request::{ReadRequest, Target};
 pub use server::accept::ConnectionLimits;
 pub use server::{HEADER_TIMEOUT, Server, ServerOptions, WRITE_TIMEOUT};
 pub use shard_prefix::ResourceNames;
+pub use weir_reads::pass::{Pass, PassReason, Refusal};

@@ -334,7 +334,7 @@ mod tests {
         let key = |query: &str| {
             let (parts, ()) =
                 http::Request::get(format!("/api/v1/pods?{query}")).body(()).unwrap().into_parts();
-            ListKey::of(&ReadRequest::parse(&parts).unwrap())
+            ListKey::of(&ReadRequest::parse(&parts, false).unwrap())
         };
         assert_eq!(key(""), key("resourceVersion=0"));
         assert_ne!(key(""), key("shardSelector=a"));

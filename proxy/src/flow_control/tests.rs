@@ -59,7 +59,7 @@ impl TestRequest {
 
     fn of(request: Request<()>) -> Self {
         let (parts, ()) = request.into_parts();
-        let read = ReadRequest::parse(&parts).unwrap();
+        let read = ReadRequest::parse(&parts, false).unwrap();
         Self(parts, read)
     }
 

@@ -16,7 +16,7 @@ use super::outcome::Delegation;
 use super::upstream_watch::{Framing, UpstreamWatch};
 use crate::flow_control::fallback::{FallbackPermit, LARGE_RESPONSE_BYTES, ListKey};
 use crate::pass::Pass;
-use crate::passthrough::{CheckedSelector, PassedBody, PassedWatch};
+use crate::passthrough::{CheckedSelector, PassedBody, PassedWatch, asks_for_upgrade};
 use crate::request::{ReadRequest, remove_shard_selector};
 use crate::response::body::{LongRunning, ProxyBody};
 use crate::response::status;
@@ -54,7 +54,7 @@ impl Proxy {
         if has_checked_selector {
             parts.extensions.insert(CheckedSelector);
         }
-        let read = ReadRequest::parse(&parts);
+        let read = ReadRequest::parse(&parts, asks_for_upgrade(&parts));
         if read.as_ref().is_ok_and(|request| !request.has_shard_selector())
             && !remove_shard_selector(&mut parts)
         {

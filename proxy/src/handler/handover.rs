@@ -50,7 +50,7 @@ use crate::freshness::ProofFallback;
 use crate::freshness::scope::resolve_scope;
 use crate::mirror::registry::{MirrorState, Mirrors};
 use crate::mirror::{Mirror, UsageGuard};
-use crate::passthrough::PassedBody;
+use crate::passthrough::{PassedBody, asks_for_upgrade};
 use crate::request::{ReadRequest, Target};
 use crate::response::body::{BodyGuards, ProxyBody};
 use crate::response::watch;
@@ -139,7 +139,7 @@ impl Handover {
             drain: proxy.drain.clone(),
             clock: proxy.passthrough.clock().clone(),
             parts: parts.clone(),
-            request: ReadRequest::parse(parts).ok()?,
+            request: ReadRequest::parse(parts, asks_for_upgrade(parts)).ok()?,
             guard: guard.clone(),
             intent: options.watch_intent().ok()?,
             grant,

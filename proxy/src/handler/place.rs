@@ -136,7 +136,7 @@ mod tests {
     async fn only_a_rejection_that_the_client_sees_reserves_the_place_for_large_lists() {
         let list = Request::get("/api/v1/pods?resourceVersion=0").header("authorization", "Bearer token");
         let (parts, ()) = list.body(()).unwrap().into_parts();
-        let request = ReadRequest::parse(&parts).unwrap();
+        let request = ReadRequest::parse(&parts, false).unwrap();
         let guard = ClientLimiter::default().admit(&parts, &request).unwrap();
         let client = guard.client().unwrap();
         let context = RequestContext {

@@ -8,16 +8,28 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The workspace crates that each crate may depend on.
-const CRATES: [(&str, &[&str]); 12] = [
+const CRATES: [(&str, &[&str]); 13] = [
     ("core", &[]),
     ("controllers/rust", &[]),
     ("proto", &["weir-core"]),
     ("daemon", &["weir-core"]),
     ("peer", &["weir-core", "weir-proto", "weir-daemon"]),
     ("upstream", &["weir-core", "weir-daemon"]),
+    ("reads", &["weir-core"]),
     // Its tests use the simulated apiserver.
     ("shard-node", &["weir-core", "weir-proto", "weir-daemon", "weir-peer", "weir-upstream", "weir-sim"]),
-    ("proxy", &["weir-core", "weir-proto", "weir-daemon", "weir-peer", "weir-upstream", "weir-shard-node"]),
+    (
+        "proxy",
+        &[
+            "weir-core",
+            "weir-proto",
+            "weir-daemon",
+            "weir-peer",
+            "weir-upstream",
+            "weir-reads",
+            "weir-shard-node",
+        ],
+    ),
     ("sim", &["weir-core"]),
     ("bench", &["weir-core", "weir-daemon", "weir-upstream", "weir-sim"]),
     (
@@ -29,6 +41,7 @@ const CRATES: [(&str, &[&str]); 12] = [
             "weir-peer",
             "weir-upstream",
             "weir-shard-node",
+            "weir-reads",
             "weir-proxy",
             "weir-sim",
             "weir-bench",

@@ -5,8 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{CRATES, code, root, sources};
 
 /// The layers of the request path, outermost first. Each may import only those after it.
-const PROXY_LAYERS: [&str; 7] =
-    ["server", "handler", "response", "freshness", "flow_control", "audit", "request"];
+const PROXY_LAYERS: [&str; 6] = ["server", "handler", "response", "freshness", "flow_control", "audit"];
 
 /// A module's path from the crate root.
 type Module = Vec<String>;

@@ -3,7 +3,9 @@
 use http::Request;
 use weir_core::GroupResource;
 use weir_core::policy::MirrorPolicy;
-use weir_proxy::{MAX_DIRECT_OBJECTS, Pass, PassReason, ReadRequest, Target};
+use weir_proxy::MAX_DIRECT_OBJECTS;
+use weir_reads::pass::{Pass, PassReason};
+use weir_reads::request::{ReadRequest, Target};
 
 /// The verbs of reads.
 pub(super) const VERBS: [&str; 3] = ["get", "list", "watch"];
@@ -74,7 +76,7 @@ impl Event {
             return passed(PassReason::NotARead);
         };
         let (parts, ()) = request.into_parts();
-        match ReadRequest::parse(&parts) {
+        match ReadRequest::parse(&parts, false) {
             Ok(read) => {
                 if let Err(pass) = read.require_understood(&parts) {
                     return passed(pass.reason());

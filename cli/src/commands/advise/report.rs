@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use weir_core::GroupResource;
-use weir_proxy::PassReason;
+use weir_reads::pass::PassReason;
 
 use super::event::{Outcome, VERBS};
 use super::fleets::MAX_LISTS;

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use weir_proxy::PassReason;
+use weir_reads::pass::PassReason;
 
 use super::report::{Client, Counts, Report};
 use super::tally::KUBELETS;

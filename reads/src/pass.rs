@@ -206,7 +206,7 @@ impl PassReason {
     }
 
     /// The value of the header `Weir-Answered-By`.
-    pub(crate) fn answered_by(self) -> &'static str {
+    pub fn answered_by(self) -> &'static str {
         match self {
             Self::NotARead => "passed; not a read of objects",
             Self::Upgrade => "passed; upgrade",

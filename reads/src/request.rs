@@ -17,7 +17,6 @@ use weir_core::selector::FieldSelector;
 use weir_core::{GroupVersionResource, MirrorId, Status, table};
 
 use crate::pass::Pass;
-use crate::passthrough;
 
 /// The longest path, and the longest value in a field selector, of a read that a mirror serves. Both become keys
 /// of tables that outlive the request. A group, a version, a resource, a namespace and a name together rarely
@@ -28,7 +27,7 @@ const MAX_NAME_BYTES: usize = 1_024;
 #[derive(Debug)]
 pub struct ReadRequest {
     /// The authorization attributes.
-    pub(crate) info: RequestInfo,
+    pub info: RequestInfo,
     /// The query parameters.
     pub query: Query,
     /// The resource to read.
@@ -39,7 +38,7 @@ pub struct ReadRequest {
 
 /// The extension of a request whose WebSocket handshake the server can complete, and of the response if it is a watch.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct WebSocketWatch;
+pub struct WebSocketWatch;
 
 /// The target of a read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,32 +63,38 @@ pub enum Target {
 
 /// The verb of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ReadKind {
+pub enum ReadKind {
+    /// Reads one object.
     Get,
+    /// Reads a collection.
     List,
+    /// Watches a collection.
     Watch,
 }
 
 /// The encoding of a response from a mirror.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ResponseFormat {
+pub struct ResponseFormat {
     /// The representation of the mirror to read.
-    pub(crate) representation: Representation,
+    pub representation: Representation,
     /// Whether JSON is indented.
-    pub(crate) is_pretty: bool,
+    pub is_pretty: bool,
 }
 
 /// The mirror that would serve a read, and the encoding of the response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct MirrorChoice {
-    pub(crate) id: MirrorId,
-    pub(crate) format: ResponseFormat,
+pub struct MirrorChoice {
+    /// The mirror.
+    pub id: MirrorId,
+    /// The encoding of the response.
+    pub format: ResponseFormat,
 }
 
 impl ReadRequest {
-    /// Parses a request. `Err` is the reason to pass it through if no mirror could serve it.
-    pub fn parse(parts: &Parts) -> Result<Self, Pass> {
-        if !passthrough::asks_for_upgrade(parts) {
+    /// Parses a request. `Err` is the reason to pass it through if no mirror could serve it. Of the requests that
+    /// ask for a protocol upgrade, only a [`WebSocketWatch`] is a read.
+    pub fn parse(parts: &Parts, is_upgrade: bool) -> Result<Self, Pass> {
+        if !is_upgrade {
             return Self::parse_read(parts);
         }
         if parts.extensions.get::<WebSocketWatch>().is_none() {
@@ -128,7 +133,7 @@ impl ReadRequest {
 
     /// Whether a list or watch has a non-empty `shardSelector`, valid or not. Gets never do, because upstream
     /// ignores list options there.
-    pub(crate) fn has_shard_selector(&self) -> bool {
+    pub fn has_shard_selector(&self) -> bool {
         let is_list = !matches!(self.target, Target::Object { .. });
         let has_value = self.query.get("shardSelector").is_some_and(|value| !value.is_empty());
         is_list && (has_value || self.query.drops("shardSelector"))
@@ -136,7 +141,7 @@ impl ReadRequest {
 
     /// The 410 for a compacted revision. For a paginated list, it includes a token that continues at the
     /// latest revision.
-    pub(crate) fn too_old(&self) -> Status {
+    pub fn too_old(&self) -> Status {
         let token = self.query.get("continue").and_then(|token| ContinueToken::decode(token).ok());
         token.map_or_else(Status::list_too_old, |token| Status::expired_token(&token.start))
     }
@@ -146,7 +151,8 @@ impl ReadRequest {
         self.info.verb == Verb::Watch
     }
 
-    pub(crate) fn kind(&self) -> ReadKind {
+    /// The verb of the read.
+    pub fn kind(&self) -> ReadKind {
         match self.target {
             Target::Object { .. } => ReadKind::Get,
             Target::Collection { .. } if self.is_watch() => ReadKind::Watch,
@@ -155,26 +161,26 @@ impl ReadRequest {
     }
 
     /// The options of a list or watch, with their defaults. `None` if they are invalid.
-    pub(crate) fn valid_options(&self) -> Option<ListOptions> {
+    pub fn valid_options(&self) -> Option<ListOptions> {
         let mut options = ListOptions::decode(&self.query).ok()?;
         options.validate(WatchListGate::On).ok()?;
         Some(options)
     }
 
     /// Whether it lists or watches the whole resource, or asks for its first page.
-    pub(crate) fn reads_everything(&self) -> bool {
+    pub fn reads_everything(&self) -> bool {
         let is_unset = |name| self.query.get(name).is_none_or(str::is_empty);
         matches!(self.target, Target::Collection { namespace: None, name: None, .. })
             && ["labelSelector", "fieldSelector", "continue"].into_iter().all(is_unset)
     }
 
     /// See [`GroupVersionResource::is_events`].
-    pub(crate) fn is_for_events(&self) -> bool {
+    pub fn is_for_events(&self) -> bool {
         self.resource.is_events()
     }
 
     /// Whether the objects of a mirror have the fields by which it selects.
-    pub(crate) fn can_select_in(&self, id: &MirrorId) -> bool {
+    pub fn can_select_in(&self, id: &MirrorId) -> bool {
         id.representation.has_fields() || !self.selects_beyond_metadata()
     }
 
@@ -193,7 +199,7 @@ impl ReadRequest {
     }
 
     /// Negotiates the response encoding. `None` if no mirror of objects or metadata can provide it.
-    pub(crate) fn negotiate(&self, parts: &Parts, family: Family) -> Option<ResponseFormat> {
+    pub fn negotiate(&self, parts: &Parts, family: Family) -> Option<ResponseFormat> {
         let verb = match self.kind() {
             ReadKind::Get => ReadVerb::Get,
             ReadKind::List => ReadVerb::List,
@@ -220,7 +226,7 @@ impl ReadRequest {
 
     /// Like [`Self::negotiate`], for a family that may be unknown. It is then taken to be built in, which makes
     /// a request for protobuf try that mirror, unless only a custom resource could satisfy the request.
-    pub(crate) fn negotiate_or_guess(&self, parts: &Parts, family: Option<Family>) -> Option<ResponseFormat> {
+    pub fn negotiate_or_guess(&self, parts: &Parts, family: Option<Family>) -> Option<ResponseFormat> {
         match family {
             Some(family) => self.negotiate(parts, family),
             None => self.negotiate(parts, Family::BuiltIn).or_else(|| self.negotiate(parts, Family::Custom)),
@@ -228,7 +234,7 @@ impl ReadRequest {
     }
 
     /// Chooses the mirror for the request's `Accept` header. `None` if no mirror can provide the response.
-    pub(crate) fn choose_mirror(&self, parts: &Parts, family: Option<Family>) -> Option<MirrorChoice> {
+    pub fn choose_mirror(&self, parts: &Parts, family: Option<Family>) -> Option<MirrorChoice> {
         match self.negotiate_or_guess(parts, family) {
             Some(format) => Some(MirrorChoice { id: self.mirror_id(format), format }),
             None => self.choose_table_mirror(parts),
@@ -258,7 +264,7 @@ impl ReadRequest {
     }
 
     /// The ID of the mirror that serves `format`.
-    pub(crate) fn mirror_id(&self, format: ResponseFormat) -> MirrorId {
+    pub fn mirror_id(&self, format: ResponseFormat) -> MirrorId {
         self.resource.clone().mirrored_as(format.representation)
     }
 }
@@ -272,7 +278,7 @@ fn has_overlong_value(field_selector: &str) -> bool {
 
 /// The inputs to content negotiation. `None` if a header is not visible ASCII, which upstream may still
 /// accept.
-pub(crate) fn negotiation_inputs<'a>(parts: &'a Parts, query: &'a Query) -> Option<NegotiationRequest<'a>> {
+pub fn negotiation_inputs<'a>(parts: &'a Parts, query: &'a Query) -> Option<NegotiationRequest<'a>> {
     let text = |name| parts.headers.get(name).map(|value| value.to_str()).transpose().ok();
     Some(NegotiationRequest {
         accept: text(header::ACCEPT)?,
@@ -283,7 +289,7 @@ pub(crate) fn negotiation_inputs<'a>(parts: &'a Parts, query: &'a Query) -> Opti
 }
 
 /// Removes shard selectors from the query. Returns false if the remainder is not a valid URI.
-pub(crate) fn remove_shard_selector(parts: &mut Parts) -> bool {
+pub fn remove_shard_selector(parts: &mut Parts) -> bool {
     let Some(query) = parts.uri.query() else { return true };
     let is_kept = |pair: &&str| !has_shard_selector(&Query::parse(pair)) && !pair.contains("shardSelector");
     let query = query.split('&').filter(is_kept).collect::<Vec<_>>().join("&");
@@ -297,6 +303,6 @@ fn has_shard_selector(query: &Query) -> bool {
 }
 
 /// The 406 for a shard selector on a request that weir cannot serve from a mirror.
-pub(crate) fn shard_selector_not_acceptable(reason: &str) -> Status {
+pub fn shard_selector_not_acceptable(reason: &str) -> Status {
     Status::new(406, "NotAcceptable", format!("shardSelector cannot be honoured here: {reason}"))
 }
