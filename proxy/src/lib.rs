@@ -74,7 +74,6 @@ pub use mirror::Mirror;
 pub use mirror::compaction::COMPACTION_INTERVAL;
 pub use mirror::consistency::CHECK_INTERVAL;
 pub use mirror::feed::Feed;
-pub use mirror::fleets::{Fleets, Reader};
 pub use mirror::local_replicas::LocalReplicaOptions;
 pub use mirror::options::{IDLE_TIMEOUT, MirrorOptions};
 pub use mirror::registry::{Backing, MirrorState, Mirrors, StartError};

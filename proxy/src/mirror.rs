@@ -6,19 +6,15 @@
 
 pub(crate) mod compaction;
 pub(crate) mod consistency;
-mod demand;
 pub(crate) mod epoch;
 mod families;
 pub(crate) mod feed;
-pub(crate) mod fleets;
-mod get_sharing;
 mod lifecycle;
 pub(crate) mod local_replicas;
 mod memory;
 mod nodes;
 pub(crate) mod options;
 pub(crate) mod point_reads;
-pub(crate) mod pollers;
 pub(crate) mod proofs;
 pub(crate) mod registry;
 pub(crate) mod remaining;
@@ -35,6 +31,7 @@ use tokio::sync::watch;
 use weir_core::mirror::{MirrorFacts, MirrorSpec};
 use weir_core::window::Window;
 use weir_core::{History, ResourceVersion};
+use weir_reads::rules::{Fleets, GetSharing, Pollers};
 use weir_shard_node::Gap;
 pub(crate) use weir_shard_node::UsageGuard;
 
@@ -42,10 +39,7 @@ use self::compaction::CompactionEstimate;
 use self::consistency::UpstreamSample;
 use self::epoch::Epoch;
 use self::feed::Feed;
-use self::fleets::Fleets;
-use self::get_sharing::GetSharing;
 use self::point_reads::PointReads;
-use self::pollers::Pollers;
 use self::proofs::Proofs;
 use self::remaining::RemainingCounts;
 use self::totals::Totals;

@@ -1,7 +1,8 @@
 //! Decides what weir does with a read, without I/O or a clock. The proxy and the feed act on these decisions, and
 //! `weir advise` replays them.
 //!
-//! [`request`] parses a read, and [`pass`] names the reasons for passing it through.
+//! [`request`] parses a read, and [`pass`] names the reasons for passing it through. [`rules`] decides who
+//! waits for a proof, and what starts a mirror.
 //!
 //! # Using this crate
 //!
@@ -14,3 +15,4 @@
 
 pub mod pass;
 pub mod request;
+pub mod rules;

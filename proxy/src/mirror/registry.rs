@@ -14,6 +14,7 @@ use weir_core::resource::Family;
 use weir_core::{GroupResource, GroupVersionResource, MirrorId, WindowBounds};
 use weir_daemon::Lifecycle;
 use weir_proto::session::UnmirroredReason;
+use weir_reads::rules::ListDemand;
 use weir_shard_node::{
     Assembly, DescribeError, DiscoveryError, FeedMetrics, LastContact, Running, StartupRetries, Supervised,
     TickNamespace, describe, version_to_load, warn_of_forbidden,
@@ -21,7 +22,6 @@ use weir_shard_node::{
 use weir_upstream::Upstream;
 
 use super::consistency::counts::CheckMetrics;
-use super::demand::ListDemand;
 use super::families::KnownFamilies;
 use super::local_replicas::LocalReplicas;
 use super::options::MirrorOptions;

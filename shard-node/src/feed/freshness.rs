@@ -8,7 +8,6 @@
 //! its request. A rejected probe fails only its callers; the watch is unaffected.
 
 pub(crate) mod differences;
-mod policy;
 pub(crate) mod probe;
 pub(crate) mod scope;
 pub(crate) mod tick;
@@ -27,14 +26,14 @@ use tokio::time::{Instant, sleep_until};
 use weir_core::ResourceVersion;
 use weir_core::interest::Scope;
 use weir_core::mirror::MirrorSpec;
+use weir_reads::rules::{Arrivals, ProbePolicy};
 use weir_upstream::Connection;
 
-use self::policy::ProbePolicy;
 use self::probe::Probe;
 pub(crate) use self::probe::ProbeResponse;
 use self::scope::{Detail, ScopeContent};
 use self::tick::Tick;
-use self::waiters::{Arrivals, MAX_WAITERS, ProbeRequest, ProbeTopic, Waiters};
+use self::waiters::{MAX_WAITERS, ProbeRequest, ProbeTopic, Waiters};
 use super::watch::WatchError;
 
 /// The maximum number of probes in flight. Callers for further scopes are rejected, and are served once the
@@ -63,7 +62,7 @@ pub(crate) struct Prober {
     in_flight: FuturesUnordered<InFlightProbe>,
     /// The topics of the probes in flight.
     sent: HashSet<ProbeTopic>,
-    policy: ProbePolicy,
+    policy: ProbePolicy<ProbeTopic>,
     tick: Option<Arc<Tick>>,
     /// The time since which every probe has failed.
     failing_since: Option<Instant>,

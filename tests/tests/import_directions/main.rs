@@ -15,9 +15,12 @@ const CRATES: [(&str, &[&str]); 13] = [
     ("daemon", &["weir-core"]),
     ("peer", &["weir-core", "weir-proto", "weir-daemon"]),
     ("upstream", &["weir-core", "weir-daemon"]),
-    ("reads", &["weir-core"]),
+    ("reads", &["weir-core", "weir-daemon"]),
     // Its tests use the simulated apiserver.
-    ("shard-node", &["weir-core", "weir-proto", "weir-daemon", "weir-peer", "weir-upstream", "weir-sim"]),
+    (
+        "shard-node",
+        &["weir-core", "weir-proto", "weir-daemon", "weir-peer", "weir-upstream", "weir-reads", "weir-sim"],
+    ),
     (
         "proxy",
         &[

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use weir_proxy::{Fleets, Reader};
+use weir_reads::rules::{Fleets, Reader};
 
 /// 1,000,000 × 40 bytes = 40 MB. Further lists count as passed.
 pub(super) const MAX_LISTS: usize = 1_000_000;

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::hash::BuildHasher;
 
 use jiff::Timestamp;
-use weir_proxy::Reader;
+use weir_reads::rules::Reader;
 
 use super::clients::Accounts;
 use super::event::{Event, Forecast};

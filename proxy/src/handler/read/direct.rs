@@ -22,7 +22,7 @@
 //!   watch but not list.
 //!
 //! A read of Events is as large as its namespace, which upstream reads from etcd whatever the selector. A large one waits
-//! only if its user polls; see [`pollers`](crate::mirror::pollers).
+//! only if its user polls; see [`Pollers`](weir_reads::rules::Pollers).
 
 use std::hash::BuildHasher;
 use std::sync::Arc;
@@ -32,6 +32,7 @@ use tokio::time::{Instant, timeout};
 use weir_core::ResourceVersion;
 use weir_core::interest::{Interest, Scope};
 use weir_core::options::{Freshness, ListAt, ListIntent};
+use weir_reads::rules::Reader;
 
 use super::MirrorRead;
 use crate::flow_control::User;
@@ -40,7 +41,6 @@ use crate::freshness::scope::ReadScope;
 use crate::handler::list::{exact_revision, indexed_term};
 use crate::handler::options::MAX_DIRECT_OBJECTS;
 use crate::handler::reader::HASHER;
-use crate::mirror::fleets::Reader;
 use crate::mirror::proofs::PROOF_TIMEOUT;
 
 /// The most bytes of a small result.

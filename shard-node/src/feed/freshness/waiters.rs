@@ -6,6 +6,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use weir_core::ResourceVersion;
 use weir_core::interest::Scope;
+use weir_reads::rules::Arrivals;
 
 use super::scope::{Detail, ScopeContent};
 
@@ -49,15 +50,6 @@ struct TopicWaiters {
     topic: ProbeTopic,
     arrivals: Arrivals,
     requests: Vec<ProbeRequest>,
-}
-
-/// When the callers of a topic arrived.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Arrivals {
-    pub(crate) first: Instant,
-    pub(crate) last: Instant,
-    /// Whether all of them may wait for further callers.
-    pub(crate) all_can_wait: bool,
 }
 
 impl ProbeRequest {

@@ -27,7 +27,7 @@ const MAX_CLIENTS: usize = 16_384;
 
 /// The recent consistent gets of one mirror.
 #[derive(Debug)]
-pub(crate) struct GetSharing(Mutex<Period>);
+pub struct GetSharing(Mutex<Period>);
 
 #[derive(Debug)]
 struct Period {
@@ -61,7 +61,7 @@ impl Default for GetSharing {
 
 impl GetSharing {
     /// Counts a client's get, and returns whether it should wait for a probe.
-    pub(crate) fn admit(&self, client: u64) -> bool {
+    pub fn admit(&self, client: u64) -> bool {
         let mut period = self.0.lock();
         let now = Instant::now();
         if now >= period.started_at + PERIOD {
@@ -78,12 +78,12 @@ impl GetSharing {
     }
 
     /// Counts a get that the mirror has served.
-    pub(crate) fn record_served(&self) {
+    pub fn record_served(&self) {
         self.0.lock().counts.served += 1;
     }
 
     /// Counts a get that has waited in vain.
-    pub(crate) fn record_late(&self) {
+    pub fn record_late(&self) {
         self.0.lock().counts.late += 1;
     }
 }

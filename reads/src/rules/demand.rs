@@ -47,7 +47,7 @@ const MAX_NAMESPACES: NonZeroUsize = NonZeroUsize::new(65_536).expect("not zero"
 
 /// The recent lists of resources without a mirror.
 #[derive(Debug)]
-pub(super) struct ListDemand {
+pub struct ListDemand {
     resources: Mutex<LruCache<MirrorId, Instant>>,
     /// The last consistent list of each namespace, by a hash of the mirror and the namespace; and of any namespace, by a
     /// hash of the mirror.
@@ -73,7 +73,7 @@ impl Default for ListDemand {
 
 impl ListDemand {
     /// Records a list, and returns whether the resource was listed recently.
-    pub(super) fn record(&self, id: &MirrorId) -> bool {
+    pub fn record(&self, id: &MirrorId) -> bool {
         self.resources
             .lock()
             .put(id.clone(), Instant::now())
@@ -81,7 +81,7 @@ impl ListDemand {
     }
 
     /// Records a list or watch of Events, and returns whether the demand for them is sustained.
-    pub(super) fn record_events_read(&self, id: &MirrorId) -> bool {
+    pub fn record_events_read(&self, id: &MirrorId) -> bool {
         let mut events = self.events.lock();
         let reads = events.get_or_insert_mut(id.clone(), Default::default);
         reads[0] = Some(Instant::now());
@@ -90,7 +90,7 @@ impl ListDemand {
     }
 
     /// Records a consistent list of one namespace, and returns whether it is that of a poller or of a fleet.
-    pub(super) fn record_namespace(&self, id: &MirrorId, namespace: &str, client: u64) -> bool {
+    pub fn record_namespace(&self, id: &MirrorId, namespace: &str, client: u64) -> bool {
         let now = Instant::now();
         let mut namespaces = self.namespaces.lock();
         let is_within = |list: Option<Instant>, limit| list.is_some_and(|at| now - at <= limit);

@@ -5,12 +5,11 @@
 //! sequentially would only be slowed down.
 
 use std::collections::HashMap;
+use std::hash::Hash;
 use std::time::Duration;
 
 use tokio::time::Instant;
 use weir_daemon::limiter::TokenBucket;
-
-use super::waiters::{Arrivals, ProbeTopic};
 
 /// How long a list waits for other callers. A topic that is not wanted for twice as long is idle.
 const PATIENCE: Duration = Duration::from_millis(200);
@@ -23,9 +22,20 @@ const MAX_EARNED: u64 = 128;
 /// The number of topics, at about 200 bytes each, at which the idle ones are evicted.
 const MAX_TOPICS: usize = 1_024;
 
-/// The recent probes of each topic.
-#[derive(Debug, Default)]
-pub(super) struct ProbePolicy(HashMap<ProbeTopic, Load>);
+/// When the callers of a topic arrived.
+#[derive(Clone, Copy, Debug)]
+pub struct Arrivals {
+    /// The arrival of the first caller.
+    pub first: Instant,
+    /// The arrival of the last caller.
+    pub last: Instant,
+    /// Whether all of them may wait for further callers.
+    pub all_can_wait: bool,
+}
+
+/// The recent probes of each topic. The callers of one `Topic` can share a probe.
+#[derive(Debug)]
+pub struct ProbePolicy<Topic>(HashMap<Topic, Load>);
 
 #[derive(Debug)]
 struct Load {
@@ -39,9 +49,15 @@ struct Load {
     earned: u64,
 }
 
-impl ProbePolicy {
+impl<Topic> Default for ProbePolicy<Topic> {
+    fn default() -> Self {
+        Self(HashMap::new())
+    }
+}
+
+impl<Topic: Clone + Eq + Hash> ProbePolicy<Topic> {
     /// The time at which a topic without a probe in flight is due.
-    pub(super) fn due(&self, topic: &ProbeTopic, arrivals: Arrivals) -> Instant {
+    pub fn due(&self, topic: &Topic, arrivals: Arrivals) -> Instant {
         let Some(load) = self.0.get(topic) else { return arrivals.first };
         if load.credit == 0 && load.may_share(arrivals) {
             return load.not_before.max(arrivals.first + PATIENCE);
@@ -50,7 +66,7 @@ impl ProbePolicy {
     }
 
     /// Records that a probe is sent for these callers.
-    pub(super) fn on_sent(&mut self, topic: &ProbeTopic, arrivals: Arrivals, now: Instant) {
+    pub fn on_sent(&mut self, topic: &Topic, arrivals: Arrivals, now: Instant) {
         if self.0.len() >= MAX_TOPICS {
             self.0.retain(|_, load| !load.is_idle(now));
         }
@@ -70,14 +86,14 @@ impl ProbePolicy {
     }
 
     /// Keeps the next probe of a topic that has just been sent from being due before `until`.
-    pub(super) fn postpone(&mut self, topic: &ProbeTopic, until: Instant) {
+    pub fn postpone(&mut self, topic: &Topic, until: Instant) {
         if let Some(load) = self.0.get_mut(topic) {
             load.not_before = load.not_before.max(until);
         }
     }
 
     /// Records a probe's response, with its `Retry-After` if it was rejected.
-    pub(super) fn on_response(&mut self, topic: &ProbeTopic, retry_after: Option<Duration>, now: Instant) {
+    pub fn on_response(&mut self, topic: &Topic, retry_after: Option<Duration>, now: Instant) {
         let load = self.0.entry(topic.clone()).or_insert_with(|| Load::new(now));
         load.responded_at = now;
         if let Some(retry_after) = retry_after {
@@ -106,7 +122,7 @@ impl Load {
 mod tests {
     use super::*;
 
-    const TOPIC: ProbeTopic = ProbeTopic::Newest;
+    const TOPIC: &str = "newest";
 
     /// Runs for 20 s with an upstream that responds after `latency` ms. A caller arrives every `gap` ms, or, if
     /// `is_sequential`, so long after the last response. Returns for how many ms each probe was held.
@@ -171,6 +187,6 @@ mod tests {
         policy.on_response(&TOPIC, Some(Duration::from_secs(5)), now);
         let arrivals = Arrivals { first: now, last: now, all_can_wait: false };
         assert_eq!(policy.due(&TOPIC, arrivals), now + Duration::from_secs(5));
-        assert_eq!(policy.due(&ProbeTopic::Tick, arrivals), now);
+        assert_eq!(policy.due(&"tick", arrivals), now);
     }
 }

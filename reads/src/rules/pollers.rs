@@ -26,7 +26,7 @@ const MAX_READERS: NonZeroUsize = NonZeroUsize::new(4_096).expect("not zero");
 
 /// The recent readers of one mirror, by a hash of the user and the namespace.
 #[derive(Debug)]
-pub(crate) struct Pollers(Mutex<LruCache<u64, Arc<Mutex<Reader>>>>);
+pub struct Pollers(Mutex<LruCache<u64, Arc<Mutex<Reader>>>>);
 
 #[derive(Debug, Default)]
 struct Reader {
@@ -43,7 +43,7 @@ struct Reader {
 
 /// A poller's wait for a proof. It ends when it is dropped.
 #[derive(Debug)]
-pub(crate) struct PollerWait {
+pub struct PollerWait {
     reader: Arc<Mutex<Reader>>,
     started: Instant,
 }
@@ -56,7 +56,7 @@ impl Default for Pollers {
 
 impl Pollers {
     /// Records a read that needs a proof. `None` if it should go upstream instead.
-    pub(crate) fn record(&self, key: u64) -> Option<PollerWait> {
+    pub fn record(&self, key: u64) -> Option<PollerWait> {
         let now = Instant::now();
         let shared = self.0.lock().get_or_insert(key, Arc::default).clone();
         let mut reader = shared.lock();
@@ -75,7 +75,7 @@ impl Pollers {
     }
 
     /// Records a `NotOlderThan` read that needs no proof.
-    pub(crate) fn record_poll(&self, key: u64) {
+    pub fn record_poll(&self, key: u64) {
         let shared = self.0.lock().get_or_insert(key, Arc::default).clone();
         let mut reader = shared.lock();
         reader.add_read(Instant::now());
