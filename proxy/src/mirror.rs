@@ -15,6 +15,7 @@ mod memory;
 mod nodes;
 pub(crate) mod options;
 pub(crate) mod point_reads;
+pub(crate) mod poller_waits;
 pub(crate) mod proofs;
 pub(crate) mod registry;
 pub(crate) mod remaining;
@@ -26,12 +27,13 @@ mod watchdog;
 
 use std::sync::{Arc, OnceLock};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
+use tokio::time::Instant;
 use weir_core::mirror::{MirrorFacts, MirrorSpec};
 use weir_core::window::Window;
 use weir_core::{History, ResourceVersion};
-use weir_reads::rules::{Fleets, GetSharing, Pollers};
+use weir_reads::rules::{Fleets, GetSharing};
 use weir_shard_node::Gap;
 pub(crate) use weir_shard_node::UsageGuard;
 
@@ -40,6 +42,7 @@ use self::consistency::UpstreamSample;
 use self::epoch::Epoch;
 use self::feed::Feed;
 use self::point_reads::PointReads;
+use self::poller_waits::PollerWaits;
 use self::proofs::Proofs;
 use self::remaining::RemainingCounts;
 use self::totals::Totals;
@@ -60,9 +63,9 @@ pub struct Mirror {
     compaction: CompactionEstimate,
     point_reads: PointReads,
     namespace_reads: PointReads,
-    get_sharing: GetSharing,
-    fleets: Fleets,
-    pollers: Pollers,
+    get_sharing: Mutex<GetSharing>,
+    fleets: Mutex<Fleets>,
+    pollers: PollerWaits,
     totals: Totals,
     /// Set before the mirror is ready, if its feed is in this process.
     gap: OnceLock<Gap>,
@@ -89,9 +92,9 @@ impl Mirror {
             compaction,
             point_reads: PointReads::default(),
             namespace_reads: PointReads::default(),
-            get_sharing: GetSharing::default(),
-            fleets: Fleets::default(),
-            pollers: Pollers::default(),
+            get_sharing: Mutex::new(GetSharing::new(Instant::now())),
+            fleets: Mutex::default(),
+            pollers: PollerWaits::default(),
             totals: Totals::default(),
             gap: OnceLock::new(),
             mismatch: watch::Sender::new(None),
@@ -149,17 +152,17 @@ impl Mirror {
     }
 
     /// The state that decides whether consistent gets share probes.
-    pub(crate) fn get_sharing(&self) -> &GetSharing {
-        &self.get_sharing
+    pub(crate) fn get_sharing(&self) -> MutexGuard<'_, GetSharing> {
+        self.get_sharing.lock()
     }
 
     /// The recent readers that needed a proof.
-    pub(crate) fn fleets(&self) -> &Fleets {
-        &self.fleets
+    pub(crate) fn fleets(&self) -> MutexGuard<'_, Fleets> {
+        self.fleets.lock()
     }
 
     /// Like [`Self::fleets`], for Events.
-    pub(crate) fn pollers(&self) -> &Pollers {
+    pub(crate) fn pollers(&self) -> &PollerWaits {
         &self.pollers
     }
 

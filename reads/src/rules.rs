@@ -1,13 +1,35 @@
 //! Decides who waits for a proof, and what starts a mirror.
+//!
+//! A proof and a mirror both cost the apiserver more than one small read, so they pay only if reads share them. Each
+//! rule tells from the recent reads whether that is likely:
+//!
+//! | Rule | Decides whether | By |
+//! |---|---|---|
+//! | [`RecentDemand`] | a read starts a mirror | [`REPEATED_LISTS`], or [`SUSTAINED_READS`] for Events |
+//! | [`Fleets`] | a small consistent list waits for a proof | [`FLEET_MEMBERS`] |
+//! | [`Pollers`] | a large consistent list of Events waits for a proof | [`POLLS`], unless a useless wait has earned credit |
+//! | [`GetSharing`] | a consistent get waits for a probe | [`SHARED_GETS`], unless a useless period has earned a pause |
+//! | [`ProbePolicy`] | a feed's probe waits for further callers | the time since the last probe, unless a useless wait has earned credit |
+//!
+//! The rules are given the time, and their callers do the locking. So `weir advise` can replay an audit log through
+//! the same code that the proxy runs.
 
+mod bounds;
+mod credit;
 mod demand;
 mod fleets;
 mod get_sharing;
 mod pollers;
 mod probes;
+mod threshold;
 
-pub use self::demand::ListDemand;
-pub use self::fleets::{Fleets, Reader};
-pub use self::get_sharing::GetSharing;
-pub use self::pollers::{PollerWait, Pollers};
+pub use self::bounds::{
+    BUSY_ADVANCES, DEFAULT_DIRECT_READS, MAX_DIRECT_OBJECTS, MAX_EVENT_DELAY, NEXT_EVENT_WAIT,
+    PAUSE_PER_WATCH,
+};
+pub use self::demand::{Demand, REPEATED_LISTS, RecentDemand, SUSTAINED_READS};
+pub use self::fleets::{FLEET_MEMBERS, Fleets, KUBELET_PREFIX, Reader};
+pub use self::get_sharing::{GetSharing, SHARED_GETS};
+pub use self::pollers::{POLLS, Pollers};
 pub use self::probes::{Arrivals, ProbePolicy};
+pub use self::threshold::Threshold;

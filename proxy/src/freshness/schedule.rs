@@ -28,6 +28,8 @@
 
 use std::time::Duration;
 
+use weir_reads::rules::NEXT_EVENT_WAIT;
+
 use crate::mirror::proofs::{PROOF_TIMEOUT, Proof};
 
 /// The wait for a busy mirror's next events, and for a quiet mirror's events in flight.
@@ -41,8 +43,6 @@ const PACED_WAIT: Duration = Duration::from_millis(250);
 /// within the second that a kubelet waits for a config map.
 const MIN_SHARED_WAIT: Duration = Duration::from_millis(350);
 const MAX_SHARED_WAIT: Duration = Duration::from_millis(750);
-/// The wait for the next Event. It saves a comparison, which reads all Events of the namespace from etcd.
-const NEXT_EVENT_WAIT: Duration = Duration::from_millis(600);
 /// A proof that completes sooner needs no write.
 const TICK_DELAY: Duration = Duration::from_millis(10);
 

@@ -27,7 +27,8 @@ const MAX_WAIT: Duration = Duration::from_millis(55);
 
 impl Proxy {
     pub(super) async fn serve_consistent_get(&self, parts: &Parts, request: &ReadRequest) -> Outcome {
-        let is_admitted = |mirror: &Arc<Mirror>| mirror.get_sharing().admit(identity_of(parts).credential);
+        let is_admitted =
+            |mirror: &Arc<Mirror>| mirror.get_sharing().admit(identity_of(parts).credential, Instant::now());
         if let Some(mirror) = self.busy_mirror(parts, request).filter(is_admitted) {
             match timeout(MAX_WAIT, Box::pin(self.serve_shared(parts, request))).await {
                 Ok(Some(outcome)) => {

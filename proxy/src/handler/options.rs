@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use weir_daemon::memory_pressure::MemoryPressure;
+use weir_reads::rules::DEFAULT_DIRECT_READS;
 use weir_upstream::REVIEW_TIMEOUT;
 
 use crate::audit::Audit;
@@ -14,12 +15,6 @@ use crate::mirror::registry::Mirrors;
 use crate::observe::Observer;
 use crate::passthrough::Passthrough;
 use crate::shard_prefix::ResourceNames;
-
-/// The most objects of a small read, which goes upstream instead of waiting for a proof.
-pub const MAX_DIRECT_OBJECTS: usize = 200;
-
-/// The default of `--direct-reads`.
-pub const DEFAULT_DIRECT_READS: u32 = 100;
 
 const DEFAULT_PASSTHROUGH_DELAY: Duration = Duration::from_secs(1);
 const DEFAULT_REVIEW_WAIT: Duration = Duration::from_secs(1);

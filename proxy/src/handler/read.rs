@@ -13,7 +13,6 @@ use http::{HeaderValue, Response};
 use weir_core::mirror::Health;
 use weir_core::options::{Freshness, GetIntent, ListOptions, PathForm, WatchListGate, request_timeout};
 use weir_core::{ObjectKey, Status};
-use weir_reads::rules::PollerWait;
 
 use super::verdict::Verdict;
 use super::{Proxy, RequestContext, get};
@@ -21,6 +20,7 @@ use crate::auth::Permit;
 use crate::flow_control::Rejection;
 use crate::flow_control::fallback::{FallbackPermit, ListSize};
 use crate::freshness::scope::resolve_scope;
+use crate::mirror::poller_waits::PollerWait;
 use crate::mirror::proofs::{PROOF_TIMEOUT, Proof};
 use crate::mirror::segment_cache::MirrorSegments;
 use crate::mirror::{Mirror, UsageGuard};

@@ -22,6 +22,7 @@ use http::header::ACCEPT;
 use http::request::Parts;
 use weir_core::MirrorId;
 use weir_core::mirror::{Format, Health, Representation};
+use weir_reads::rules::Demand;
 
 use super::loading::is_loading;
 use super::verdict::Verdict;
@@ -68,7 +69,8 @@ impl Proxy {
         let id = id
             .filter(|id| context.request.can_select_in(id))
             .ok_or_else(|| unserved_encoding(context.parts))?;
-        let is_wanted = self.mirrors.is_started(id) || self.mirrors.record_events_read(id);
+        let is_wanted = self.mirrors.is_started(id)
+            || self.mirrors.record_demand(id, Demand::Sustained, context.member());
         if is_wanted { Ok(()) } else { Err(missing_form(id)) }
     }
 
@@ -162,28 +164,14 @@ impl Proxy {
         })
     }
 
-    /// Whether a mirror exists or this request should start one. A shard selector always does, because upstream
-    /// may ignore it.
+    /// Whether a mirror exists or this request should start one.
     fn is_worth_a_mirror(&self, context: RequestContext<'_>, id: &MirrorId) -> bool {
-        let request = context.request;
-        let namespace = &request.info.namespace;
-        if self.mirrors.is_started(id) || request.has_shard_selector() {
+        if self.mirrors.is_started(id) {
             return true;
         }
-        match request.kind() {
-            ReadKind::Get => false,
-            ReadKind::List | ReadKind::Watch if request.valid_options().is_none() => false,
-            // The demand for Events has been counted before authorization.
-            ReadKind::List if request.query.has("continue") || request.is_for_events() => true,
-            ReadKind::List
-                if !namespace.is_empty()
-                    && request.query.get("resourceVersion").is_none_or(str::is_empty) =>
-            {
-                self.mirrors.record_namespace_list(id, namespace, context.member())
-            }
-            ReadKind::List => self.mirrors.record_list(id),
-            ReadKind::Watch => true,
-        }
+        let Some(demand) = Demand::of(context.request) else { return false };
+        // The demand for Events has been counted before authorization.
+        context.request.is_for_events() || self.mirrors.record_demand(id, demand, context.member())
     }
 }
 

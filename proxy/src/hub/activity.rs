@@ -1,15 +1,8 @@
 //! Classifies a mirror as busy or quiet by how often its frontier has advanced recently.
 
-use std::time::Duration;
-
 use parking_lot::Mutex;
 use tokio::time::Instant;
-
-/// The number of advances within [`WINDOW`] that makes a mirror busy. Catch-up watches advance the frontier
-/// at most two or three times a second, so probes alone do not make a mirror busy.
-const BUSY_ADVANCES: usize = 5;
-/// The window in which advances are counted.
-const WINDOW: Duration = Duration::from_secs(1);
+use weir_reads::rules::BUSY_ADVANCES;
 
 /// Whether a mirror's frontier advances without probes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -22,7 +15,7 @@ pub(crate) enum Activity {
 
 /// The times of a frontier's latest advances, oldest first.
 #[derive(Debug, Default)]
-pub(crate) struct ActivityTracker(Mutex<[Option<Instant>; BUSY_ADVANCES]>);
+pub(crate) struct ActivityTracker(Mutex<[Option<Instant>; BUSY_ADVANCES.count]>);
 
 impl Activity {
     /// The metric label value.
@@ -44,13 +37,13 @@ impl ActivityTracker {
 
     /// The time of the last advance.
     pub(crate) fn last(&self) -> Option<Instant> {
-        self.0.lock()[BUSY_ADVANCES - 1]
+        self.0.lock()[BUSY_ADVANCES.count - 1]
     }
 
     /// The current classification.
     pub(crate) fn activity(&self) -> Activity {
         match self.0.lock()[0] {
-            Some(oldest) if oldest.elapsed() < WINDOW => Activity::Busy,
+            Some(oldest) if oldest.elapsed() < BUSY_ADVANCES.period => Activity::Busy,
             Some(_) | None => Activity::Quiet,
         }
     }
@@ -63,16 +56,16 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_mirror_is_busy_while_its_frontier_moves_five_times_a_second() {
         let tracker = ActivityTracker::default();
-        for _ in 0..BUSY_ADVANCES - 1 {
+        for _ in 0..BUSY_ADVANCES.count - 1 {
             tracker.record();
         }
         assert_eq!(tracker.activity(), Activity::Quiet, "too few");
         tracker.record();
         assert_eq!(tracker.activity(), Activity::Busy);
-        tokio::time::advance(WINDOW / 2).await;
+        tokio::time::advance(BUSY_ADVANCES.period / 2).await;
         tracker.record();
         assert_eq!(tracker.activity(), Activity::Busy);
-        tokio::time::advance(WINDOW / 2).await;
+        tokio::time::advance(BUSY_ADVANCES.period / 2).await;
         assert_eq!(tracker.activity(), Activity::Quiet, "only one of the last five was within the second");
     }
 }

@@ -24,7 +24,6 @@ use weir_core::statement::Statement;
 use weir_daemon::aligned_interval;
 
 use self::hubs::Hubs;
-pub(crate) use self::hubs::MAX_EVENT_DELAY;
 use self::lease::{HubCell, Lease, Listener};
 use self::local_replica::LocalNodes;
 use super::activity::{Activity, ActivityTracker};

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use weir_core::policy::MirrorPolicy;
+use weir_reads::rules::MAX_EVENT_DELAY;
 
 use super::compaction::COMPACTION_INTERVAL;
 use super::consistency::CHECK_INTERVAL;
 use super::consistency::suspension::MIN_SUSPENSION;
 use super::local_replicas::LocalReplicaOptions;
-use crate::hub::fanout::MAX_EVENT_DELAY;
 
 /// The idle timeout of a mirror that was started on demand. It exceeds the interval of clients that poll with
 /// lists.

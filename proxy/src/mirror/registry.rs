@@ -14,7 +14,7 @@ use weir_core::resource::Family;
 use weir_core::{GroupResource, GroupVersionResource, MirrorId, WindowBounds};
 use weir_daemon::Lifecycle;
 use weir_proto::session::UnmirroredReason;
-use weir_reads::rules::ListDemand;
+use weir_reads::rules::{Demand, RecentDemand};
 use weir_shard_node::{
     Assembly, DescribeError, DiscoveryError, FeedMetrics, LastContact, Running, StartupRetries, Supervised,
     TickNamespace, describe, version_to_load, warn_of_forbidden,
@@ -100,7 +100,7 @@ pub struct Mirrors {
     pub(super) feed_metrics: FeedMetrics,
     segment_cache: SegmentCache,
     pub(super) running: Supervised<Started>,
-    demand: ListDemand,
+    demand: Mutex<RecentDemand>,
     pub(crate) readers: Arc<Readers>,
     pub(super) families: KnownFamilies,
     pub(super) local_replicas: Option<Arc<LocalReplicas>>,
@@ -224,7 +224,7 @@ impl Mirrors {
             delivery_metrics: DeliveryMetrics::default(),
             feed_metrics: FeedMetrics::default(),
             segment_cache: SegmentCache::for_limit(options.memory_limit.unwrap_or(0)),
-            demand: ListDemand::default(),
+            demand: Mutex::default(),
             families: KnownFamilies::default(),
             options,
         }
@@ -319,19 +319,9 @@ impl Mirrors {
             || self.running.get(id).is_some_and(|entry| *entry.refusal.lock() == Some(Refusal::Unsupported))
     }
 
-    /// Records a list of a resource without a mirror, and returns whether a mirror is now worthwhile.
-    pub(crate) fn record_list(&self, id: &MirrorId) -> bool {
-        self.demand.record(id)
-    }
-
-    /// Like [`Self::record_list`], for a client's consistent list of one namespace.
-    pub(crate) fn record_namespace_list(&self, id: &MirrorId, namespace: &str, client: u64) -> bool {
-        self.demand.record_namespace(id, namespace, client)
-    }
-
-    /// Like [`Self::record_list`], for a list or watch of Events.
-    pub(crate) fn record_events_read(&self, id: &MirrorId) -> bool {
-        self.demand.record_events_read(id)
+    /// Records a client's read of a resource without a mirror, and returns whether a mirror is now worthwhile.
+    pub(crate) fn record_demand(&self, id: &MirrorId, demand: Demand, client: u64) -> bool {
+        self.demand.lock().record(id, demand, client, Instant::now())
     }
 
     /// Subscribes to a mirror's state. `None` if it has not been started.

@@ -10,13 +10,16 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use lru::LruCache;
-use parking_lot::Mutex;
 use tokio::time::Instant;
 use weir_daemon::limiter::TokenBucket;
 
-/// A group is a fleet while this many of its members have read within `PERIOD`.
-const MIN_MEMBERS: NonZeroUsize = NonZeroUsize::new(32).expect("not zero");
-const PERIOD: Duration = Duration::from_secs(30);
+use super::threshold::Threshold;
+
+/// The start of the user name of every kubelet. All kubelets are one group.
+pub const KUBELET_PREFIX: &str = "system:node:";
+/// A group is a fleet while so many of its members have read.
+pub const FLEET_MEMBERS: Threshold = Threshold { count: 32, period: Duration::from_secs(30) };
+const MAX_MEMBERS: NonZeroUsize = NonZeroUsize::new(FLEET_MEMBERS.count).expect("not zero");
 /// A member reads rarely at up to one read in so many seconds, beyond a burst. A worker that waits a second for
 /// each proof exceeds that.
 const SECONDS_PER_READ: u64 = 2;
@@ -36,10 +39,7 @@ pub struct Reader {
 
 /// The recent readers of a mirror that needed a proof.
 #[derive(Debug)]
-pub struct Fleets(Mutex<Readers>);
-
-#[derive(Debug)]
-struct Readers {
+pub struct Fleets {
     /// The time of the last read of each group's most recent members.
     groups: LruCache<u64, LruCache<u64, Instant>>,
     rates: LruCache<u64, TokenBucket>,
@@ -47,22 +47,22 @@ struct Readers {
 
 impl Default for Fleets {
     fn default() -> Self {
-        Self(Mutex::new(Readers { groups: LruCache::sparse(MAX_GROUPS), rates: LruCache::sparse(MAX_RATES) }))
+        Self { groups: LruCache::sparse(MAX_GROUPS), rates: LruCache::sparse(MAX_RATES) }
     }
 }
 
 impl Fleets {
     /// Records a read, and returns whether it is one of a fleet.
-    pub fn record(&self, Reader { group, member }: Reader, now: Instant) -> bool {
-        let Readers { groups, rates } = &mut *self.0.lock();
+    pub fn record(&mut self, Reader { group, member }: Reader, now: Instant) -> bool {
+        let Self { groups, rates } = self;
         let rate =
             rates.get_or_insert_mut(member, || TokenBucket::new(1, READ_BURST * SECONDS_PER_READ, now));
         if !rate.take_up_to(SECONDS_PER_READ, now) {
             return false;
         }
-        let members = groups.get_or_insert_mut(group, || LruCache::sparse(MIN_MEMBERS));
+        let members = groups.get_or_insert_mut(group, || LruCache::sparse(MAX_MEMBERS));
         members.put(member, now);
-        members.len() == MIN_MEMBERS.get() && members.peek_lru().is_some_and(|(_, at)| now < *at + PERIOD)
+        members.peek_lru().is_some_and(|(_, first)| FLEET_MEMBERS.is_reached(members.len(), *first, now))
     }
 }
 
@@ -72,16 +72,16 @@ mod tests {
 
     #[test]
     fn a_fleet_is_many_recent_members_of_one_group_that_each_read_rarely() {
-        let fleets = Fleets::default();
+        let mut fleets = Fleets::default();
         let start = Instant::now();
-        let read = |group, member, second| {
+        let mut read = |group, member, second| {
             fleets.record(Reader { group, member }, start + Duration::from_secs(second))
         };
         assert_eq!((0..100).filter(|member| !read(1, *member, 0)).count(), 31);
         assert!(!read(2, 100, 0), "another group");
         assert_eq!((0..100).filter(|_| read(1, 200, 0)).count(), 10, "a worker");
         assert_eq!((0..29).filter(|second| read(1, 201, *second)).count(), 19, "a worker that waits");
-        assert!(read(1, 0, 29));
-        assert!(!read(1, 0, 30), "the others have stopped");
+        assert!(read(1, 0, 30));
+        assert!(!read(1, 0, 31), "the others have stopped");
     }
 }

@@ -6,14 +6,14 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use tokio::time::Instant;
 use weir_daemon::backoff::Backoff;
 
-/// The time over which gets are counted. A feed sends at most 15 prompt probes in it.
-const PERIOD: Duration = Duration::from_millis(500);
-/// The gets in a period that start sharing, and those that the mirror must serve for it to continue.
-const MIN_ARRIVED: u32 = 40;
+use super::threshold::Threshold;
+
+/// The gets that start sharing. They are counted period by period, and a feed sends at most 15 prompt probes in one.
+pub const SHARED_GETS: Threshold = Threshold { count: 40, period: Duration::from_millis(500) };
+/// The gets in a period that the mirror must serve for sharing to continue.
 const MIN_SERVED: u32 = 25;
 /// Sharing also ends unless this many gets are served for each that waits in vain.
 const SERVED_PER_LATE: u32 = 4;
@@ -27,10 +27,8 @@ const MAX_CLIENTS: usize = 16_384;
 
 /// The recent consistent gets of one mirror.
 #[derive(Debug)]
-pub struct GetSharing(Mutex<Period>);
-
-#[derive(Debug)]
-struct Period {
+pub struct GetSharing {
+    /// The start of the current period.
     started_at: Instant,
     is_sharing: bool,
     counts: Counts,
@@ -41,55 +39,50 @@ struct Period {
 
 #[derive(Debug, Default)]
 struct Counts {
-    arrived: u32,
+    arrived: usize,
     served: u32,
     late: u32,
 }
 
-impl Default for GetSharing {
-    fn default() -> Self {
-        Self(Mutex::new(Period {
-            started_at: Instant::now(),
+impl GetSharing {
+    /// Starts the first period.
+    pub fn new(now: Instant) -> Self {
+        Self {
+            started_at: now,
             is_sharing: false,
             counts: Counts::default(),
             by_client: HashMap::new(),
-            paused_until: Instant::now(),
+            paused_until: now,
             pauses: Backoff::new(MIN_PAUSE, MAX_PAUSE),
-        }))
-    }
-}
-
-impl GetSharing {
-    /// Counts a client's get, and returns whether it should wait for a probe.
-    pub fn admit(&self, client: u64) -> bool {
-        let mut period = self.0.lock();
-        let now = Instant::now();
-        if now >= period.started_at + PERIOD {
-            period.restart(now);
         }
-        if period.by_client.len() >= MAX_CLIENTS {
+    }
+
+    /// Counts a client's get, and returns whether it should wait for a probe.
+    pub fn admit(&mut self, client: u64, now: Instant) -> bool {
+        if now >= self.started_at + SHARED_GETS.period {
+            self.start_period(now);
+        }
+        if self.by_client.len() >= MAX_CLIENTS {
             return false;
         }
-        let of_client = period.by_client.entry(client).or_default();
+        let of_client = self.by_client.entry(client).or_default();
         *of_client += 1;
         let is_few = *of_client <= MAX_OF_CLIENT;
-        period.counts.arrived += u32::from(is_few);
-        is_few && period.is_sharing
+        self.counts.arrived += usize::from(is_few);
+        is_few && self.is_sharing
     }
 
     /// Counts a get that the mirror has served.
-    pub fn record_served(&self) {
-        self.0.lock().counts.served += 1;
+    pub fn record_served(&mut self) {
+        self.counts.served += 1;
     }
 
     /// Counts a get that has waited in vain.
-    pub fn record_late(&self) {
-        self.0.lock().counts.late += 1;
+    pub fn record_late(&mut self) {
+        self.counts.late += 1;
     }
-}
 
-impl Period {
-    fn restart(&mut self, now: Instant) {
+    fn start_period(&mut self, now: Instant) {
         let Counts { arrived, served, late } = std::mem::take(&mut self.counts);
         let has_paid = served >= MIN_SERVED.max(late * SERVED_PER_LATE);
         if has_paid {
@@ -97,8 +90,8 @@ impl Period {
         } else if self.is_sharing && served + late > 0 {
             self.paused_until = now + self.pauses.next_delay();
         }
-        let is_recent = now < self.started_at + 2 * PERIOD;
-        self.is_sharing = is_recent && (has_paid || arrived >= MIN_ARRIVED && now >= self.paused_until);
+        let is_recent = now < self.started_at + 2 * SHARED_GETS.period;
+        self.is_sharing = is_recent && (has_paid || arrived >= SHARED_GETS.count && now >= self.paused_until);
         self.by_client.retain(|_, gets| std::mem::replace(gets, MAX_OF_CLIENT) > MAX_OF_CLIENT);
         self.started_at = now;
     }
@@ -106,46 +99,45 @@ impl Period {
 
 #[cfg(test)]
 mod tests {
-    use tokio::time::advance;
-
     use super::*;
 
     /// Sends gets of the clients in turn for a minute, and returns the share that waited. Each `late`th wait is in vain.
-    async fn waiting_share(per_second: u32, clients: u32, late: u32) -> f64 {
-        let sharing = GetSharing::default();
+    fn waiting_share(per_second: u32, clients: u32, late: u32) -> f64 {
+        let start = Instant::now();
+        let mut sharing = GetSharing::new(start);
         let mut waited = 0;
         for get in 0..60 * per_second {
-            if sharing.admit((get % clients).into()) {
+            if sharing.admit((get % clients).into(), start + Duration::from_secs(1) / per_second * get) {
                 waited += 1;
                 if waited % late == 0 { sharing.record_late() } else { sharing.record_served() }
             }
-            advance(Duration::from_secs(1) / per_second).await;
         }
         f64::from(waited) / f64::from(60 * per_second)
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn only_frequent_gets_of_many_clients_keep_waiting() {
-        assert!(waiting_share(200, 100, 20).await > 0.99);
-        assert!(waiting_share(50, 100, 20).await < f64::EPSILON, "too rare");
-        assert!(waiting_share(500, 10, 20).await < f64::EPSILON, "ten clients with 50 a second each");
-        assert!(waiting_share(500, 500, 2).await < 0.06, "half of the probes are late");
+    #[test]
+    fn only_frequent_gets_of_many_clients_keep_waiting() {
+        assert!(waiting_share(200, 100, 20) > 0.99);
+        assert!(waiting_share(50, 100, 20) < f64::EPSILON, "too rare");
+        assert!(waiting_share(500, 10, 20) < f64::EPSILON, "ten clients with 50 a second each");
+        assert!(waiting_share(500, 500, 2) < 0.06, "half of the probes are late");
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn gets_that_are_passed_through_at_once_cause_no_pause() {
-        let sharing = GetSharing::default();
+    #[test]
+    fn gets_that_are_passed_through_at_once_cause_no_pause() {
+        let start = Instant::now();
+        let mut sharing = GetSharing::new(start);
         for period in 0..4 {
-            assert!((0..100).all(|client| sharing.admit(client) == (period > 0)), "{period}");
-            advance(PERIOD).await;
+            let now = start + period * SHARED_GETS.period;
+            assert!((0..100).all(|client| sharing.admit(client, now) == (period > 0)), "{period}");
         }
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn an_earlier_burst_delays_no_get() {
-        let sharing = GetSharing::default();
-        assert!((0..1_000).all(|client| !sharing.admit(client)));
-        advance(2 * PERIOD).await;
-        assert!(!sharing.admit(0));
+    #[test]
+    fn an_earlier_burst_delays_no_get() {
+        let start = Instant::now();
+        let mut sharing = GetSharing::new(start);
+        assert!((0..1_000).all(|client| !sharing.admit(client, start)));
+        assert!(!sharing.admit(0, start + 2 * SHARED_GETS.period));
     }
 }

@@ -7,148 +7,142 @@
 //! the user has shared earns direct reads, unless the user also polls with `NotOlderThan`, as Airflow does and kubectl does not.
 
 use std::num::NonZeroUsize;
-use std::sync::Arc;
 use std::time::Duration;
 
 use lru::LruCache;
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// A poller makes this many reads within `PERIOD`.
-const READS: usize = 3;
-const PERIOD: Duration = Duration::from_secs(10);
+use super::credit::Credit;
+use super::threshold::{ReadTimes, Threshold};
+
+/// The reads of one namespace that make a user a poller.
+pub const POLLS: Threshold = Threshold { count: 3, period: Duration::from_secs(10) };
 /// A wait from which a person would rather have had a direct read.
 const LONG_WAIT: Duration = Duration::from_millis(300);
-/// The most direct reads that one useless wait earns. Each further one earns four times as many as the last.
-const MAX_EARNED: u32 = 128;
-/// The most tracked readers, at about 150 bytes each. The least recent is evicted.
+/// The most tracked readers, at about 200 bytes each. The least recent is evicted.
 const MAX_READERS: NonZeroUsize = NonZeroUsize::new(4_096).expect("not zero");
 
 /// The recent readers of one mirror, by a hash of the user and the namespace.
 #[derive(Debug)]
-pub struct Pollers(Mutex<LruCache<u64, Arc<Mutex<Reader>>>>);
+pub struct Pollers(LruCache<u64, Reader>);
 
 #[derive(Debug, Default)]
 struct Reader {
-    /// The times of the latest reads, oldest first.
-    reads: [Option<Instant>; READS],
+    reads: ReadTimes,
     waiting: usize,
     /// Whether two reads have waited together since none was waiting.
     has_shared: bool,
-    /// The reads that still go upstream at once.
-    credit: u32,
-    /// The credit that the last useless wait earned.
-    earned: u32,
-}
-
-/// A poller's wait for a proof. It ends when it is dropped.
-#[derive(Debug)]
-pub struct PollerWait {
-    reader: Arc<Mutex<Reader>>,
-    started: Instant,
+    credit: Credit,
 }
 
 impl Default for Pollers {
     fn default() -> Self {
-        Self(Mutex::new(LruCache::sparse(MAX_READERS)))
+        Self(LruCache::sparse(MAX_READERS))
     }
 }
 
 impl Pollers {
-    /// Records a read that needs a proof. `None` if it should go upstream instead.
-    pub fn record(&self, key: u64) -> Option<PollerWait> {
-        let now = Instant::now();
-        let shared = self.0.lock().get_or_insert(key, Arc::default).clone();
-        let mut reader = shared.lock();
-        reader.add_read(now);
-        if reader.reads[0].is_none_or(|oldest| now - oldest > PERIOD) {
-            (reader.credit, reader.earned) = (0, 0);
-            return None;
+    /// Records a read that needs a proof, and returns whether it waits for one instead of going upstream. Each such
+    /// wait needs a call of [`Self::end_wait`].
+    pub fn record(&mut self, key: u64, now: Instant) -> bool {
+        let reader = self.0.get_or_insert_mut(key, Reader::default);
+        if !POLLS.record(&mut reader.reads, now) {
+            reader.credit = Credit::default();
+            return false;
         }
-        if reader.credit > 0 {
-            reader.credit -= 1;
-            return None;
+        if reader.credit.spend() {
+            return false;
         }
         reader.has_shared = reader.waiting > 0;
         reader.waiting += 1;
-        Some(PollerWait { reader: shared.clone(), started: now })
+        true
     }
 
     /// Records a `NotOlderThan` read that needs no proof.
-    pub fn record_poll(&self, key: u64) {
-        let shared = self.0.lock().get_or_insert(key, Arc::default).clone();
-        let mut reader = shared.lock();
-        reader.add_read(Instant::now());
-        (reader.credit, reader.earned) = (0, 0);
+    pub fn record_poll(&mut self, key: u64, now: Instant) {
+        let reader = self.0.get_or_insert_mut(key, Reader::default);
+        POLLS.record(&mut reader.reads, now);
+        reader.credit = Credit::default();
     }
-}
 
-impl Reader {
-    fn add_read(&mut self, now: Instant) {
-        self.reads[0] = Some(now);
-        self.reads.rotate_left(1);
-    }
-}
-
-impl Drop for PollerWait {
-    fn drop(&mut self) {
-        let mut reader = self.reader.lock();
+    /// Records the end of a wait that took so long.
+    pub fn end_wait(&mut self, key: u64, waited: Duration) {
+        // The reader may have been evicted during the wait.
+        let Some(reader) = self.0.peek_mut(&key).filter(|reader| reader.waiting > 0) else { return };
         reader.waiting -= 1;
         if reader.has_shared {
-            reader.earned = 0;
-        } else if self.started.elapsed() >= LONG_WAIT {
-            reader.earned = (4 * reader.earned).clamp(2, MAX_EARNED);
-            reader.credit = reader.earned;
+            reader.credit.on_shared_wait();
+        } else if waited >= LONG_WAIT {
+            reader.credit.on_useless_wait();
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use tokio::time::sleep;
-
     use super::*;
 
-    #[tokio::test(start_paused = true)]
-    async fn only_the_third_read_within_ten_seconds_waits() {
-        let pollers = Pollers::default();
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn only_the_third_read_within_ten_seconds_waits() {
+        let mut pollers = Pollers::default();
+        let mut now = Instant::now();
         for (pause, waits) in [(0, false), (6, false), (6, false), (3, true), (3, true), (8, false)] {
-            sleep(Duration::from_secs(pause)).await;
-            assert_eq!(pollers.record(1).is_some(), waits);
+            now += pause * SECOND;
+            assert_eq!(pollers.record(1, now), waits);
+            if waits {
+                pollers.end_wait(1, Duration::ZERO);
+            }
         }
-        assert!(pollers.record(2).is_none(), "another user or namespace");
+        assert!(!pollers.record(2, now), "another user or namespace");
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn the_rare_consistent_reads_of_a_user_who_polls_always_wait() {
-        let pollers = Pollers::default();
+    #[test]
+    fn the_rare_consistent_reads_of_a_user_who_polls_always_wait() {
+        let mut pollers = Pollers::default();
+        let mut now = Instant::now();
         for _ in 0..10 {
-            pollers.record_poll(1);
-            pollers.record_poll(1);
-            let wait = pollers.record(1).unwrap();
-            sleep(Duration::from_secs(1)).await;
-            drop(wait);
-            sleep(PERIOD / 2).await;
+            pollers.record_poll(1, now);
+            pollers.record_poll(1, now);
+            assert!(pollers.record(1, now));
+            pollers.end_wait(1, SECOND);
+            now += SECOND + POLLS.period / 2;
         }
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn reads_in_a_row_seldom_wait_and_concurrent_ones_always() {
-        let pollers = Pollers::default();
+    #[test]
+    fn reads_in_a_row_seldom_wait_and_concurrent_ones_always() {
+        let mut pollers = Pollers::default();
+        let mut now = Instant::now();
         let mut waited = Vec::new();
         for read in 1..=100 {
-            if let Some(_wait) = pollers.record(1) {
+            if pollers.record(1, now) {
                 waited.push(read);
-                sleep(Duration::from_secs(1)).await;
+                now += SECOND;
+                pollers.end_wait(1, SECOND);
             }
         }
         assert_eq!(waited, [3, 6, 15, 48]);
 
-        let mut last = [(); READS].map(|()| pollers.record(2)).into_iter().flatten().next();
+        assert_eq!([(); 3].map(|()| pollers.record(2, now)), [false, false, true]);
         for _ in 0..100 {
-            sleep(Duration::from_secs(1)).await;
-            last = last.and(Some(pollers.record(2).unwrap()));
+            now += SECOND;
+            assert!(pollers.record(2, now));
+            pollers.end_wait(2, SECOND);
         }
-        assert!(last.is_some());
+    }
+
+    #[test]
+    fn a_wait_that_outlasts_its_reader_earns_nothing() {
+        let mut pollers = Pollers::default();
+        let now = Instant::now();
+        assert_eq!([(); 3].map(|()| pollers.record(0, now)), [false, false, true]);
+        for key in 1..=MAX_READERS.get() as u64 {
+            pollers.record(key, now);
+        }
+        assert_eq!([(); 2].map(|()| pollers.record(0, now)), [false, false]);
+        pollers.end_wait(0, SECOND);
+        assert!(pollers.record(0, now));
     }
 }

@@ -1,4 +1,4 @@
-//! Decides when a probe is sent. It has no clock and sends nothing.
+//! Decides when a feed sends a probe.
 //!
 //! An idle topic is probed at once. A loaded one waits for its least patient caller, so that the callers who arrive
 //! meanwhile share the probe. A wait that gathers nobody earns further probes without one: a client that reads
@@ -11,14 +11,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 use weir_daemon::limiter::TokenBucket;
 
+use super::credit::Credit;
+
 /// How long a list waits for other callers. A topic that is not wanted for twice as long is idle.
 const PATIENCE: Duration = Duration::from_millis(200);
 /// The most probes of a topic, however impatient its callers are.
 const PROBES_PER_SECOND: u64 = 30;
 /// The probes in quick succession that make a topic loaded.
 const BURST: u64 = 10;
-/// The most probes that one useless wait earns. Each further useless wait earns four times as many as the last.
-const MAX_EARNED: u64 = 128;
 /// The number of topics, at about 200 bytes each, at which the idle ones are evicted.
 const MAX_TOPICS: usize = 1_024;
 
@@ -44,9 +44,7 @@ struct Load {
     not_before: Instant,
     rate: TokenBucket,
     /// The probes that are still sent without waiting for other callers.
-    credit: u64,
-    /// The credit that the last wait earned.
-    earned: u64,
+    credit: Credit,
 }
 
 impl<Topic> Default for ProbePolicy<Topic> {
@@ -59,7 +57,7 @@ impl<Topic: Clone + Eq + Hash> ProbePolicy<Topic> {
     /// The time at which a topic without a probe in flight is due.
     pub fn due(&self, topic: &Topic, arrivals: Arrivals) -> Instant {
         let Some(load) = self.0.get(topic) else { return arrivals.first };
-        if load.credit == 0 && load.may_share(arrivals) {
+        if load.credit.is_empty() && load.may_share(arrivals) {
             return load.not_before.max(arrivals.first + PATIENCE);
         }
         load.not_before
@@ -74,12 +72,9 @@ impl<Topic: Clone + Eq + Hash> ProbePolicy<Topic> {
         if load.is_idle(arrivals.first) {
             *load = Load::new(now);
         }
-        if load.may_share(arrivals) && load.credit > 0 {
-            load.credit -= 1;
-        } else if load.may_share(arrivals) {
+        if load.may_share(arrivals) && !load.credit.spend() {
             let has_gathered = arrivals.last - arrivals.first >= PATIENCE / 4;
-            load.earned = if has_gathered { 0 } else { (4 * load.earned).clamp(2, MAX_EARNED) };
-            load.credit = load.earned;
+            if has_gathered { load.credit.on_shared_wait() } else { load.credit.on_useless_wait() }
         }
         load.rate.take(1, now);
         load.not_before = now + load.rate.delay(now).unwrap_or_default();
@@ -105,7 +100,7 @@ impl<Topic: Clone + Eq + Hash> ProbePolicy<Topic> {
 impl Load {
     fn new(now: Instant) -> Self {
         let rate = TokenBucket::new(PROBES_PER_SECOND, BURST, now);
-        Self { responded_at: now, not_before: now, rate, credit: BURST, earned: 0 }
+        Self { responded_at: now, not_before: now, rate, credit: Credit::new(BURST) }
     }
 
     fn is_idle(&self, now: Instant) -> bool {

@@ -183,6 +183,17 @@ fn synchronous_types_read_no_clock_and_do_not_wait() {
     }
 }
 
+/// The rules are given their time as Tokio's `Instant`, which a test can pause.
+#[test]
+fn the_decisions_about_a_read_use_no_clock_and_no_lock() {
+    for path in sources(&root().join("reads/src")) {
+        let code = code(&path).replace("use tokio::time::Instant;", "");
+        for word in IMPURE.into_iter().chain([".elapsed()", "async ", "Mutex"]) {
+            assert!(!code.contains(word), "{} names {word}", path.display());
+        }
+    }
+}
+
 #[test]
 fn core_depends_on_no_runtime() {
     let found = dependencies(&read(&root().join("core/Cargo.toml")));

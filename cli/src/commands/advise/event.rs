@@ -3,9 +3,9 @@
 use http::Request;
 use weir_core::GroupResource;
 use weir_core::policy::MirrorPolicy;
-use weir_proxy::MAX_DIRECT_OBJECTS;
 use weir_reads::pass::{Pass, PassReason};
 use weir_reads::request::{ReadRequest, Target};
+use weir_reads::rules::MAX_DIRECT_OBJECTS;
 
 /// The verbs of reads.
 pub(super) const VERBS: [&str; 3] = ["get", "list", "watch"];

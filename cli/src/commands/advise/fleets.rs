@@ -29,7 +29,7 @@ pub(super) fn count_by_row(lists: &[SmallList]) -> HashMap<u64, u64> {
     let start = Instant::now();
     let mut counts = HashMap::new();
     for of_resource in lists.chunk_by(|a, b| a.resource == b.resource) {
-        let fleets = Fleets::default();
+        let mut fleets = Fleets::default();
         for list in of_resource {
             let elapsed = Duration::from_millis(list.received.abs_diff(of_resource[0].received));
             if start.checked_add(elapsed).is_some_and(|now| fleets.record(list.reader, now)) {

@@ -32,14 +32,13 @@ use tokio::time::{Instant, timeout};
 use weir_core::ResourceVersion;
 use weir_core::interest::{Interest, Scope};
 use weir_core::options::{Freshness, ListAt, ListIntent};
-use weir_reads::rules::Reader;
+use weir_reads::rules::{KUBELET_PREFIX, MAX_DIRECT_OBJECTS, Reader};
 
 use super::MirrorRead;
 use crate::flow_control::User;
 use crate::flow_control::fallback::FallbackPermit;
 use crate::freshness::scope::ReadScope;
 use crate::handler::list::{exact_revision, indexed_term};
-use crate::handler::options::MAX_DIRECT_OBJECTS;
 use crate::handler::reader::HASHER;
 use crate::mirror::proofs::PROOF_TIMEOUT;
 
@@ -47,8 +46,6 @@ use crate::mirror::proofs::PROOF_TIMEOUT;
 const MAX_BYTES: u64 = 2 << 20;
 /// A list of more objects has so many small pages that a catch-up costs upstream less.
 const MAX_PAGED_OBJECTS: usize = 1_000;
-/// The start of the user name of every kubelet.
-const KUBELET: &str = "system:node:";
 
 impl MirrorRead<'_> {
     /// The permit to send this list upstream. `None` if the mirror serves it, with or without a proof.
@@ -118,7 +115,7 @@ impl MirrorRead<'_> {
         let program =
             || parts.headers.get(USER_AGENT).and_then(|agent| agent.to_str().ok()).unwrap_or_default();
         match self.permit.user_name() {
-            Some(name) => User::named(if name.starts_with(KUBELET) { KUBELET } else { name }),
+            Some(name) => User::named(if name.starts_with(KUBELET_PREFIX) { KUBELET_PREFIX } else { name }),
             None => User::named(&format!("\0{}", program())),
         }
     }

@@ -16,14 +16,11 @@ use fnv::FnvHashMap;
 use tokio::time::Instant;
 use weir_core::interest::Interest;
 use weir_core::message::InterestEvent;
+use weir_reads::rules::PAUSE_PER_WATCH;
 
 use super::lease::{HubCell, Listener};
 use crate::merge::{End, InterestId};
 
-/// The time between two wake-ups of a hub, for each of its watches: a few times the CPU time of a delivery.
-const PAUSE_PER_WATCH: Duration = Duration::from_micros(225);
-/// The default limit of that time.
-pub(crate) const MAX_EVENT_DELAY: Duration = Duration::from_millis(100);
 /// The sweep interval. An event that all watches have read is evicted after one to two intervals.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 /// Hubs swept per tick. At ten ticks a second, that is 60,000 per interval.

@@ -10,12 +10,12 @@ use weir_core::message::{Change, ChangeKind, FeedMessage, ListChunk, ListId};
 use weir_core::object::{Object, ObjectSchema};
 use weir_core::selector::FieldTable;
 use weir_core::{GroupVersionResource, SourceId, Statement, WindowBounds};
+use weir_reads::rules::MAX_EVENT_DELAY;
 use weir_shard_node::ShardCell;
 
 use super::*;
 use crate::hub::delivery::DeliveryMetrics;
 use crate::hub::fanout::Fanout;
-use crate::hub::fanout::MAX_EVENT_DELAY;
 use crate::shards::Shards;
 
 /// A ConfigMap mirror on one node.

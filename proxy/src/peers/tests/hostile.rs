@@ -10,9 +10,10 @@ use weir_core::selector::FieldTable;
 use weir_core::statement::{SourceId, Statement};
 use weir_core::{History, Object, ResourceVersion};
 use weir_proto::session::{Attached, FlushEntry, UnmirroredReason};
+use weir_reads::rules::MAX_EVENT_DELAY;
 
 use super::*;
-use crate::hub::fanout::{Fanout, MAX_EVENT_DELAY};
+use crate::hub::fanout::Fanout;
 use crate::link::Link;
 use crate::merge::NodeIndex;
 use crate::shards::Shards;

@@ -17,10 +17,11 @@ use weir_shard_node::ShardCell;
 
 use super::*;
 use crate::drain::Drain;
-use crate::hub::fanout::{Fanout, MAX_EVENT_DELAY};
+use crate::hub::fanout::Fanout;
 use crate::shards::Shards;
 use weir_core::Object;
 use weir_core::mirror::JsonForm;
+use weir_reads::rules::MAX_EVENT_DELAY;
 
 const LENGTH: Duration = Duration::from_secs(30);
 /// The number of objects in the initial list, and its revision.

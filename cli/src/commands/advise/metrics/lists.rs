@@ -4,7 +4,7 @@
 //! Metrics show neither clients nor the size of each list, but only sums. So as many objects as the sums allow are
 //! taken to be in small consistent lists.
 
-use weir_proxy::MAX_DIRECT_OBJECTS;
+use weir_reads::rules::MAX_DIRECT_OBJECTS;
 
 use super::counts::Counter;
 use super::interval::Interval;
