@@ -18,6 +18,7 @@ mod closed_port;
 mod destination;
 pub mod escape;
 mod executor;
+pub mod format;
 mod lifecycle;
 pub mod limiter;
 pub mod limits;
