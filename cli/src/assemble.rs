@@ -27,7 +27,7 @@ use crate::args::tls::TlsArguments;
 use crate::client_kubeconfig;
 use crate::error::CliError;
 use crate::monitor::MirrorOwner;
-use crate::names::{self, Mirrored, PrefixNames, Preloaded, Resolver};
+use crate::names::{Mirrored, PrefixNames, Preloaded, Resolver};
 use crate::output::is_stdout_reserved;
 use crate::process::{ClientDrain, Process, memory};
 
@@ -264,7 +264,7 @@ fn observer(process: &Process, listen: &ListenArguments, authorizer: &Authorizer
         sinks.push(Arc::new(AccessLog));
     }
     let observer = Observer::new(sinks);
-    observer.add_resources(names::built_in_resources());
+    observer.add_resources(weir_core::built_in::all().map(|row| row.resource));
     if let Some(monitor) = &process.monitor {
         monitor.attach_handler(observer.clone(), authorizer.clone());
     }

@@ -3,7 +3,6 @@
 //! The cheapest conclusive source is asked first: the table of built-in resources, then the discovery of the one
 //! group that a name spells out, which the roles of `weir rbac` allow, and then all of discovery.
 
-mod built_in;
 mod catalog;
 mod discovery;
 mod prefix;
@@ -15,13 +14,12 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use tracing::warn;
-use weir_core::GroupResource;
 use weir_core::policy::NamedResource;
+use weir_core::{GroupResource, built_in};
 use weir_proxy::{NamedResources, StartError};
 use weir_shard_node::{DescribeError, DiscoveryError, StartupRetries, preferred_version};
 use weir_upstream::Upstream;
 
-pub(crate) use self::built_in::{built_in_resources, mirrored_on_demand};
 use self::catalog::Catalog;
 pub(crate) use self::catalog::Match;
 pub(crate) use self::prefix::PrefixNames;
@@ -76,7 +74,7 @@ impl<'a> Resolver<'a> {
     pub(crate) fn without_cluster(reason: &str) -> Self {
         Self {
             upstream: None,
-            built_in: built_in::catalog(),
+            built_in: Catalog::built_in(),
             discovered: None,
             failure: Some(reason.to_owned()),
             retries: StartupRetries::default(),
@@ -261,7 +259,7 @@ pub(crate) fn non_empty(names: &[String]) -> impl Iterator<Item = &str> {
 
 /// Whether the meaning of a name depends on the cluster.
 pub(crate) fn needs_cluster(name: &str) -> bool {
-    !is_conclusive(&built_in::catalog(), &name.to_lowercase())
+    !is_conclusive(&Catalog::built_in(), &name.to_lowercase())
 }
 
 /// Whether a lower-case name means the same built-in resource in every cluster. Custom resources can join a

@@ -17,6 +17,7 @@
 
 pub mod accept;
 mod bearer;
+pub mod built_in;
 mod checksum;
 pub mod continue_token;
 mod go_text;

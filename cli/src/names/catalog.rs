@@ -1,7 +1,7 @@
 //! A list of API resources in order of priority, and kubectl's rules for finding one by name.
 
-use weir_core::GroupResource;
 use weir_core::policy::NamedResource;
+use weir_core::{GroupResource, built_in};
 
 /// The longest name for which a suggestion is computed. No DNS name is longer.
 const MAX_NAME_LENGTH: usize = 253;
@@ -36,6 +36,21 @@ pub(crate) struct Match {
 }
 
 impl Catalog {
+    /// All built-in resources.
+    pub(super) fn built_in() -> Self {
+        let owned = |names: Vec<&str>| names.into_iter().map(str::to_owned).collect();
+        let resources = built_in::all().map(|row| ApiResource {
+            resource: row.resource,
+            version: None,
+            singular: row.kind.to_lowercase(),
+            kind: row.kind.to_lowercase(),
+            short_names: owned(row.short_names),
+            categories: owned(row.categories),
+            can_watch: row.can_watch,
+        });
+        Self { resources: resources.collect(), missing: Vec::new() }
+    }
+
     /// The resources that a lower-case name stands for: the members of a category such as `all`, or else one.
     pub(super) fn find(&self, name: &str) -> Vec<Match> {
         let members = self.members(name);

@@ -16,14 +16,14 @@ use weir_proxy::ResourceNames;
 use weir_upstream::Upstream;
 
 use super::catalog::Catalog;
-use super::{built_in, discovery, is_conclusive};
+use super::{discovery, is_conclusive};
 
 /// The least time between two reads of discovery.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 /// The time from the start of a read for which a name that the old copy has waits for the new one.
 const REFRESH_WAIT: Duration = Duration::from_secs(1);
 
-static BUILT_IN: LazyLock<Catalog> = LazyLock::new(built_in::catalog);
+static BUILT_IN: LazyLock<Catalog> = LazyLock::new(Catalog::built_in);
 
 #[derive(Debug)]
 pub(crate) struct PrefixNames {

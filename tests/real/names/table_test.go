@@ -13,7 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-const tablePath = "../../../cli/src/names/built_in.tsv"
+const tablePath = "../../../core/src/built_in.tsv"
 
 // builtIn returns the apiserver's own resources, each once, with the groups in order of priority.
 func builtIn(t *testing.T) []metav1.APIResource {

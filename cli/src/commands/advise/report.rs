@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use weir_core::GroupResource;
+use weir_core::built_in::mirrored_on_demand;
 use weir_reads::pass::PassReason;
 
 use super::event::{Outcome, VERBS};
 use super::fleets::MAX_LISTS;
 use super::pollers::{self, MAX_READS};
 use super::tally::{KUBELETS, MAX_REMEMBERED, MAX_ROWS, OTHERS, Row, Tally};
-use crate::names::mirrored_on_demand;
 use crate::output::first_of;
 use crate::report::text::Text;
 use crate::routing::install::is_label;

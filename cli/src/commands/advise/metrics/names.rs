@@ -6,10 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
-use weir_core::GroupResource;
+use weir_core::{GroupResource, built_in};
 
 use super::sample::Sample;
-use crate::names::built_in_resources;
 
 /// The name of Events of both API groups, which are one collection in etcd.
 pub(super) const EVENTS: &str = "events";
@@ -22,7 +21,7 @@ const MAX_CANDIDATES: usize = 64;
 
 static BUILT_IN_BY_PLURAL: LazyLock<BTreeMap<String, GroupResource>> = LazyLock::new(|| {
     let mut resources = BTreeMap::new();
-    for resource in built_in_resources() {
+    for resource in built_in::all().map(|row| row.resource) {
         resources.entry(resource.resource.to_string()).or_insert(resource);
     }
     resources

@@ -12,7 +12,6 @@ use super::release::Release;
 use crate::commands::doctor::cluster::Cluster;
 use crate::commands::doctor::objects::is_name;
 use crate::commands::doctor::report::{Check, causes};
-use crate::names;
 use crate::report::status::{Resource, StatusReport};
 use crate::report::text::Text;
 
@@ -88,7 +87,7 @@ fn remedy(missing: &[&str], mirror: &[Text], release: Option<&Release>) -> Strin
 /// all but those that only `preload` takes.
 fn extra_resources(readable: &BTreeSet<String>) -> Vec<&str> {
     let mut defaults: BTreeSet<_> =
-        names::mirrored_on_demand().map(|resource| resource.to_string()).collect();
+        weir_core::built_in::mirrored_on_demand().map(|resource| resource.to_string()).collect();
     if !defaults.is_subset(readable) {
         defaults.clear();
     }

@@ -1,0 +1,65 @@
+//! The resources that are built into kube-apiserver, so that their names need no cluster.
+
+use crate::policy::MirrorPolicy;
+use crate::resource::{GroupResource, GroupVersionResource};
+
+const TABLE: &str = include_str!("built_in.tsv");
+
+/// A built-in resource, as discovery describes it.
+#[derive(Debug)]
+pub struct BuiltIn {
+    /// The group and the plural.
+    pub resource: GroupResource,
+    /// The kind of its objects.
+    pub kind: &'static str,
+    /// Such as `po`.
+    pub short_names: Vec<&'static str>,
+    /// Such as `all`.
+    pub categories: Vec<&'static str>,
+    /// Whether it can be listed and watched.
+    pub can_watch: bool,
+    /// `always`, `recent` or `gated`.
+    served: &'static str,
+}
+
+/// All built-in resources, in the order of their priority.
+pub fn all() -> impl Iterator<Item = BuiltIn> {
+    TABLE.lines().filter(|line| !line.starts_with('#')).filter_map(parse)
+}
+
+/// Whether every supported release serves the resource. Where one does not, a custom resource may have its name.
+pub fn is_always_served(resource: &GroupResource) -> bool {
+    all().any(|row| row.resource == *resource && row.served == "always")
+}
+
+/// The resources of a default apiserver that weir mirrors on demand, except Events, whose permission is granted apart.
+pub fn mirrored_on_demand() -> impl Iterator<Item = GroupResource> {
+    let watchable = all().filter(|row| row.can_watch && row.served != "gated" && !row.resource.is_events());
+    watchable.map(|row| row.resource).filter(|GroupResource { group, resource }| {
+        MirrorPolicy::default().allows(&GroupVersionResource::new(group, "", resource))
+    })
+}
+
+fn parse(line: &'static str) -> Option<BuiltIn> {
+    let cells: Vec<_> = line.split('\t').map(|cell| if cell == "-" { "" } else { cell }).collect();
+    let [group, plural, kind, short_names, categories, watch, served] = cells[..] else { return None };
+    Some(BuiltIn {
+        resource: GroupResource { group: group.into(), resource: plural.into() },
+        kind,
+        short_names: short_names.split_terminator(',').collect(),
+        categories: categories.split_terminator(',').collect(),
+        can_watch: watch == "watch",
+        served,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_line_of_the_table_is_a_row() {
+        assert_eq!(all().count(), TABLE.lines().filter(|line| !line.starts_with('#')).count());
+        assert!(all().all(|row| ["always", "recent", "gated"].contains(&row.served)));
+    }
+}
