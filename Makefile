@@ -99,7 +99,7 @@ bench-weights: build ## the weights of `weir advise` for the pinned and the newe
 
 bench-all: bench-cluster bench bench-definitions bench-events bench-largest bench-recovery bench-scale bench-round-trips bench-controllers ## every benchmark, including those in Rust
 	tests/with-build-cache.sh $(CARGO) test --profile real --quiet --workspace --lib decision_time -- --ignored --nocapture
-	tests/with-build-cache.sh $(CARGO) test --profile real --quiet --workspace --bin weir webhook_time -- --ignored --nocapture
+	tests/with-build-cache.sh $(CARGO) test --profile real --quiet --workspace --lib webhook_time -- --ignored --nocapture
 
 bench-controllers: build ## heap and received bytes of a sharded controller's replica at 1, 4 and 16 replicas
 	tests/with-build-cache.sh $(CARGO) build --profile real --quiet --workspace --example sharded_member

@@ -17,7 +17,6 @@ mod output_file;
 mod permissions;
 mod process;
 mod report;
-mod routing;
 #[cfg(test)]
 #[path = "../../daemon/src/text/testing.rs"]
 mod saved_text;

@@ -18,11 +18,11 @@ use weir_core::{GroupResource, GroupVersionResource, MirrorId};
 use weir_daemon::readiness::Readiness;
 use weir_peer::members::{NodeAddress, Resolve, SystemResolver};
 use weir_proxy::Mirrors;
+use weir_routing::install::is_label;
 use weir_shard_node::MirrorPhase;
 
 use crate::admin_client;
 use crate::report::status::Mirror;
-use crate::routing::install::is_label;
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long readiness waits for the mirrors. They go on loading after it.

@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::Args;
+use weir_routing::install::{self, DEFAULT_CLUSTER_DOMAIN, ServiceName};
 
 use super::{heading, parse};
-use crate::routing::install::{self, DEFAULT_CLUSTER_DOMAIN, ServiceName};
 
 /// Options of the webhook and of the fallback.
 #[derive(Debug, Args)]

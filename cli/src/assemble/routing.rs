@@ -8,6 +8,8 @@ use tracing::warn;
 use weir_daemon::clients::{ClientPort, ClientTls};
 use weir_daemon::reload::ReloadMetrics;
 use weir_daemon::text;
+use weir_routing::refresh::{self, Refresher, State, WebhookInputs};
+use weir_routing::webhook::Webhook;
 use weir_upstream::Upstream;
 
 use crate::args::listen::ListenArguments;
@@ -16,8 +18,6 @@ use crate::client_kubeconfig;
 use crate::error::CliError;
 use crate::output::announce;
 use crate::process::Process;
-use crate::routing::refresh::{self, Refresher, State, WebhookInputs};
-use crate::routing::webhook::Webhook;
 
 /// The time for which a process that cannot route pods stays unready. After it, the cache matters more.
 const READINESS_TIMEOUT: Duration = Duration::from_secs(30);

@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use weir_daemon::Lifecycle;
+use weir_routing::install::{self, DEFAULT_CLUSTER_DOMAIN, Install, InstallError, ServiceName, Settings};
+use weir_routing::manifests::{self, Document};
+use weir_routing::mutation::{self, Context, Outcome};
+use weir_routing::{LABEL, Mode, client, refresh};
 use weir_upstream::{Connection, Origin, Upstream, UpstreamOptions};
 
 use crate::args::parse;
 use crate::error::CliError;
 use crate::output;
-use crate::routing::install::{self, DEFAULT_CLUSTER_DOMAIN, Install, InstallError, ServiceName, Settings};
-use crate::routing::manifests::{self, Document};
-use crate::routing::mutation::{self, Context, Outcome};
-use crate::routing::{LABEL, Mode, client, refresh};
 
 /// The limit of one input, which may be an endless pipe.
 const MAX_INPUT_BYTES: u64 = 64 << 20;

@@ -8,7 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The workspace crates that each crate may depend on.
-const CRATES: [(&str, &[&str]); 13] = [
+const CRATES: [(&str, &[&str]); 14] = [
     ("core", &[]),
     ("controllers/rust", &[]),
     ("proto", &["weir-core"]),
@@ -33,6 +33,7 @@ const CRATES: [(&str, &[&str]); 13] = [
             "weir-shard-node",
         ],
     ),
+    ("routing", &["weir-daemon", "weir-upstream"]),
     ("sim", &["weir-core"]),
     ("bench", &["weir-core", "weir-daemon", "weir-upstream", "weir-sim"]),
     (
@@ -48,6 +49,7 @@ const CRATES: [(&str, &[&str]); 13] = [
             "weir-proxy",
             "weir-sim",
             "weir-bench",
+            "weir-routing",
         ],
     ),
     (

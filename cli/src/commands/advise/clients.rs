@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::routing::install::is_label;
-use crate::routing::{LABEL, Mode};
+use weir_routing::install::is_label;
+use weir_routing::{LABEL, Mode};
 
 /// Words in the namespaces and account names of well-known clients that must stay direct, and the reason.
 const DIRECT: [(&str, &str); 4] = [

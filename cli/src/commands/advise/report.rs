@@ -7,6 +7,7 @@ use serde::Serialize;
 use weir_core::GroupResource;
 use weir_core::built_in::mirrored_on_demand;
 use weir_reads::pass::PassReason;
+use weir_routing::install::is_label;
 
 use super::event::{Outcome, VERBS};
 use super::fleets::MAX_LISTS;
@@ -14,7 +15,6 @@ use super::pollers::{self, MAX_READS};
 use super::tally::{KUBELETS, MAX_REMEMBERED, MAX_ROWS, OTHERS, Row, Tally};
 use crate::output::first_of;
 use crate::report::text::Text;
-use crate::routing::install::is_label;
 
 const ASSUMPTIONS: [&str; 8] = [
     "Audit events have no Accept header. Clients are taken to ask for JSON or protobuf, not Tables or YAML.",

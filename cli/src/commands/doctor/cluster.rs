@@ -6,14 +6,14 @@ use http::StatusCode;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::net::TcpStream;
+use weir_routing::install::InstallError;
+use weir_routing::{client, items};
 use weir_upstream::{BoxError, Upstream};
 
 use super::objects::{self, text};
 use super::port_forward;
 use super::requests::{self, RequestError, Session};
 use crate::admin_client;
-use crate::routing::install::InstallError;
-use crate::routing::{client, items};
 
 /// The label selector of the chart's objects.
 pub(super) const OF_WEIR: &str = "app.kubernetes.io/name%3Dweir";

@@ -1,10 +1,10 @@
 //! Reads fields of Kubernetes objects in JSON. A field that is missing, or of another type, counts as empty.
 
 use serde_json::Value;
+use weir_routing::install::is_label;
+use weir_routing::items;
 
 use crate::output::first_of;
-use crate::routing::install::is_label;
-use crate::routing::items;
 
 pub(super) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()

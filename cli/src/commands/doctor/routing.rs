@@ -10,6 +10,8 @@ use std::collections::BTreeSet;
 use futures_util::future::join_all;
 use http::StatusCode;
 use serde_json::Value;
+use weir_routing::install::{Install, InstallError, Settings};
+use weir_routing::{LABEL, Mode, OFF, items};
 
 use self::comeback::Comeback;
 use self::egress::Destination;
@@ -17,8 +19,6 @@ use self::workloads::Workloads;
 use super::cluster::{AS_ADMINISTRATOR, Cluster, OF_WEIR, ReadError};
 use super::objects::{self, labels, some_of, text};
 use super::report::{Check, causes};
-use crate::routing::install::{Install, InstallError, Settings};
-use crate::routing::{LABEL, Mode, OFF, items};
 
 const PREFERRED: &str = "weir-preferred";
 const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces";

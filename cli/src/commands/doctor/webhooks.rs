@@ -1,11 +1,11 @@
 //! Finds admission webhooks that are called for weir's reviews, which a direct client never sends.
 
 use serde_json::Value;
+use weir_routing::items;
 
 use super::cluster::Cluster;
 use super::objects::{name, text};
 use super::report::Check;
-use crate::routing::items;
 
 const COLLECTIONS: [&str; 2] = [
     "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations",

@@ -130,7 +130,7 @@ fn parse_metrics(page: &str) -> Vec<Metric> {
 /// The literal names that the product passes to `Registry::register`.
 fn registered_metrics() -> BTreeSet<String> {
     let mut names = BTreeSet::new();
-    let crates = ["cli", "daemon", "proxy", "shard-node", "upstream"];
+    let crates = ["cli", "daemon", "proxy", "routing", "shard-node", "upstream"];
     for file in crates.iter().flat_map(|name| files(&root().join(name).join("src"), "rs")) {
         if file.strip_prefix(root()).unwrap().to_string_lossy().contains("tests") {
             continue;

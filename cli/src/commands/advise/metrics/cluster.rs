@@ -11,6 +11,7 @@ use http::{Request, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use tokio::time::Instant;
 use weir_daemon::Lifecycle;
+use weir_routing::client;
 use weir_upstream::{BoxError, ConnectError, Origin, Upstream, UpstreamOptions};
 
 use super::export::{self, MAX_BYTES, ScrapeError};
@@ -19,7 +20,6 @@ use super::round::Round;
 use super::scrape::Scrape;
 use crate::error::CliError;
 use crate::output;
-use crate::routing::client;
 
 /// kube-apiserver's own timeout for a request.
 const TIMEOUT: Duration = Duration::from_secs(60);

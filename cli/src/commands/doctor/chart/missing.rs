@@ -1,11 +1,11 @@
 //! Finds the workloads that have been deleted from a release.
 
 use serde_json::Value;
+use weir_routing::items;
 
 use super::{Workload, reapply};
 use crate::commands::doctor::objects::{self, component, labels, some_of, text};
 use crate::commands::doctor::report::Check;
-use crate::routing::items;
 
 /// The Service that shows a release to be installed. An uninstall may keep `weir` and `weir-preferred` on purpose.
 pub(super) const SERVICE: &str = "weir-siblings";

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
+use weir_routing::items;
 
 use super::Workload;
 use crate::commands::doctor::objects::{self, labels, selects, some_of, text};
 use crate::commands::doctor::report::Check;
-use crate::routing::items;
 
 /// The reasons for which a container waits in any start.
 const STARTING: [&str; 2] = ["ContainerCreating", "PodInitializing"];

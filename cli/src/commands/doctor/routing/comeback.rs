@@ -8,12 +8,12 @@ use std::net::IpAddr;
 
 use jiff::Timestamp;
 use serde_json::Value;
+use weir_routing::items;
 
 use super::workloads::WorkloadName;
 use crate::commands::doctor::objects::{self, labels, selects, some_of, text};
 use crate::commands::doctor::report::Check;
 use crate::report::addresses::AddressReport;
-use crate::routing::items;
 
 pub(super) const DESCRIPTION: &str = "preferred pods have come back to weir";
 

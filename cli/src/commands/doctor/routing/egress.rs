@@ -3,10 +3,10 @@
 //! Policies apply after a Service's address has been translated, so the destination is a pod of weir and its own port.
 
 use serde_json::Value;
+use weir_routing::items;
 use weir_upstream::is_in_network;
 
 use crate::commands::doctor::objects::{self, labels, selects, text};
-use crate::routing::items;
 
 /// A pod of weir as the destination of a connection.
 pub(super) struct Destination<'a> {

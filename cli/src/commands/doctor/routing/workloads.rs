@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display, Formatter};
 
 use serde_json::Value;
+use weir_routing::install::Install;
+use weir_routing::mutation::{self, Context, NO_TOKEN};
+use weir_routing::{API_NAME, CA_BUNDLE, LABEL, Mode, NOT_ROUTED, OFF, ROUTED, items};
 
 use super::egress::{self, Destination};
 use crate::commands::doctor::certificates;
 use crate::commands::doctor::objects::{self, labels, some_of, text};
 use crate::commands::doctor::report::Check;
-use crate::routing::install::Install;
-use crate::routing::mutation::{self, Context, NO_TOKEN};
-use crate::routing::{API_NAME, CA_BUNDLE, LABEL, Mode, NOT_ROUTED, OFF, ROUTED, items};
 
 /// The pods seen so far.
 pub(super) struct Workloads<'a> {
@@ -212,9 +212,9 @@ impl Display for WorkloadName {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use weir_routing::install::Settings;
 
     use super::*;
-    use crate::routing::install::Settings;
 
     fn ca() -> String {
         rcgen::generate_simple_self_signed(["ca".to_owned()]).unwrap().cert.pem()

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
+use weir_routing::items;
 
 use crate::commands::doctor::cluster::{Cluster, OF_WEIR};
 use crate::commands::doctor::objects::{self, text};
-use crate::routing::items;
 
 pub(super) struct Release {
     /// The start of a command that changes values. `None` if Helm has not installed the chart itself.

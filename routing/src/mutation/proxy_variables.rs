@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{name_of, prepend};
-use crate::routing::{API_NAME, items};
+use crate::{API_NAME, items};
 
 const PROXY: [&str; 4] = ["HTTPS_PROXY", "https_proxy", "ALL_PROXY", "all_proxy"];
 /// Clients differ in which of the two they prefer.

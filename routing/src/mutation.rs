@@ -15,7 +15,7 @@ use super::install::{Install, PORT};
 use super::{API_NAME, CA_BUNDLE, LABEL, Mode, NOT_ROUTED, OFF, ROUTED, items};
 
 /// The reason for a pod that has no use for the API. It gets no warning.
-pub(crate) const NO_TOKEN: &str = "it mounts no service account token with the cluster's CA";
+pub const NO_TOKEN: &str = "it mounts no service account token with the cluster's CA";
 
 const HOST_VARIABLE: &str = "KUBERNETES_SERVICE_HOST";
 const PORT_VARIABLE: &str = "KUBERNETES_SERVICE_PORT";
@@ -26,19 +26,23 @@ const MAX_ANNOTATION_BYTES: usize = 256 << 10;
 
 /// The inputs of the mutation other than the pod.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Context<'a> {
+pub struct Context<'a> {
     /// The install, or the reason why no pod can be routed now.
-    pub(crate) install: Result<&'a Install, &'a str>,
+    pub install: Result<&'a Install, &'a str>,
     /// Whether the Service of `preferred` pods has its fallback.
-    pub(crate) has_fallback: bool,
-    pub(crate) namespace: &'a str,
-    pub(crate) namespace_mode: Option<Mode>,
+    pub has_fallback: bool,
+    /// The namespace of the pod.
+    pub namespace: &'a str,
+    /// The mode in the label of that namespace.
+    pub namespace_mode: Option<Mode>,
     /// Whether ServiceAccount admission has yet to add the token.
-    pub(crate) is_manifest: bool,
+    pub is_manifest: bool,
 }
 
+/// The result of [`route`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
+pub enum Outcome {
+    /// The pod is routed in this mode.
     Routed(Mode),
     /// The pod would break, for this reason.
     LeftAlone(String),
@@ -52,7 +56,7 @@ pub(crate) enum Outcome {
 
 impl Outcome {
     /// The message for the pod's creator, if one is due.
-    pub(crate) fn warning(&self) -> Option<String> {
+    pub fn warning(&self) -> Option<String> {
         match self {
             Self::LeftAlone(reason) if reason != NO_TOKEN => Some(format!("not routed to weir: {reason}")),
             Self::NotUnderstood => Some("not routed to weir: a field has an unexpected type".to_owned()),
@@ -62,7 +66,7 @@ impl Outcome {
 }
 
 /// Routes a pod or a pod template, if its label or its namespace asks for that and it would not break.
-pub(crate) fn route(pod: &mut Value, context: &Context<'_>) -> Outcome {
+pub fn route(pod: &mut Value, context: &Context<'_>) -> Outcome {
     if !is_understood(pod) {
         return Outcome::NotUnderstood;
     }

@@ -25,7 +25,7 @@ const WORKLOADS: [(&str, &str, &str); 9] = [
 
 /// One document of a file.
 #[derive(Debug)]
-pub(crate) struct Document {
+pub struct Document {
     /// Null if the document has only comments.
     value: Value,
     /// The text and its value, if it was YAML. The text is printed again unless the value has changed.
@@ -34,25 +34,31 @@ pub(crate) struct Document {
 
 /// A pod, or the pod template of a workload.
 #[derive(Debug)]
-pub(crate) struct Workload<'a> {
+pub struct Workload<'a> {
     /// Such as `Deployment/web`.
-    pub(crate) name: String,
-    pub(crate) namespace: Option<String>,
-    pub(crate) template: &'a mut Value,
+    pub name: String,
+    /// The namespace that the manifest names.
+    pub namespace: Option<String>,
+    /// The pod or its template.
+    pub template: &'a mut Value,
 }
 
+/// The reason why a file of manifests cannot be parsed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ManifestError {
+pub enum ManifestError {
+    /// The file is not text.
     #[error(transparent)]
     Encoding(#[from] NotText),
+    /// The document at this line is neither YAML nor JSON.
     #[error("the document that starts at line {0} is not valid: {1}")]
     Syntax(usize, String),
+    /// The document at this line is no Kubernetes object.
     #[error("the document that starts at line {0} is not an object with a kind")]
     NotAnObject(usize),
 }
 
 /// Parses YAML documents, or a sequence of JSON objects.
-pub(crate) fn parse(bytes: &[u8]) -> Result<Vec<Document>, ManifestError> {
+pub fn parse(bytes: &[u8]) -> Result<Vec<Document>, ManifestError> {
     let text = text::decode(bytes)?.replace("\r\n", "\n");
     let json: Result<Vec<Value>, _> = serde_json::Deserializer::from_str(&text).into_iter().collect();
     if let Some(values) = json.ok().filter(|values| values.iter().all(has_kind)) {
@@ -88,7 +94,7 @@ fn has_kind(value: &Value) -> bool {
 }
 
 /// Prints JSON if all documents were JSON, and otherwise YAML.
-pub(crate) fn print(documents: &[Document]) -> String {
+pub fn print(documents: &[Document]) -> String {
     if documents.iter().all(|document| document.yaml.is_none()) {
         return documents.iter().map(|document| format!("{:#}\n", document.value)).collect();
     }
@@ -119,12 +125,13 @@ fn is_same_with_line_break(text: &str, value: &Value) -> bool {
 }
 
 impl Document {
-    pub(crate) fn workloads(&mut self) -> Vec<Workload<'_>> {
+    /// The pods and pod templates of the document.
+    pub fn workloads(&mut self) -> Vec<Workload<'_>> {
         workloads(&mut self.value, ("", ""))
     }
 
     /// The name and the routing label of each Namespace.
-    pub(crate) fn namespaces(&self) -> impl Iterator<Item = (&str, Option<&str>)> {
+    pub fn namespaces(&self) -> impl Iterator<Item = (&str, Option<&str>)> {
         let objects = items(&self.value["items"]).iter().chain([&self.value]);
         objects.filter(|object| object["kind"] == "Namespace").filter_map(|namespace| {
             let metadata = &namespace["metadata"];

@@ -13,35 +13,53 @@
 //!
 //! If it is unsure, the webhook leaves a pod unchanged, since a pod that calls the apiserver directly works, and a
 //! wrongly routed pod does not.
+//!
+//! # Using this crate
+//!
+//! `weir serve` and `weir proxy` run a [`refresh::Refresher`] and a [`webhook::Webhook`]. `weir route` and `weir doctor`
+//! call [`mutation::route`] themselves.
+//!
+//! ```
+//! use weir_routing::mutation::{Context, Outcome, route};
+//!
+//! let install = Err("weir is not installed");
+//! let context = Context { install, has_fallback: false, namespace: "web", namespace_mode: None, is_manifest: true };
+//! let mut pod = serde_json::json!({"metadata": {}, "spec": {"containers": []}});
+//! assert!(!matches!(route(&mut pod, &context), Outcome::Routed(_)));
+//! ```
 
 mod admission;
-pub(crate) mod client;
+pub mod client;
 mod fallback;
-pub(crate) mod install;
-pub(crate) mod manifests;
-pub(crate) mod mutation;
-pub(crate) mod refresh;
-pub(crate) mod webhook;
+pub mod install;
+pub mod manifests;
+pub mod mutation;
+pub mod refresh;
+#[cfg(test)]
+#[path = "../../daemon/src/text/testing.rs"]
+mod saved_text;
+pub mod webhook;
 
 /// The name in the serving certificates of both weir and the apiserver.
-pub(crate) const API_NAME: &str = "kubernetes.default.svc";
+pub const API_NAME: &str = "kubernetes.default.svc";
 /// The config map in which every namespace has the cluster's CA bundle.
 const ROOT_CA: &str = "kube-root-ca.crt";
 
 /// The label of a namespace or pod. Its value is a [`Mode`] or [`OFF`].
-pub(crate) const LABEL: &str = "weir.dev/route";
-pub(crate) const OFF: &str = "off";
+pub const LABEL: &str = "weir.dev/route";
+/// The value of [`LABEL`] that keeps a pod direct.
+pub const OFF: &str = "off";
 
 /// The annotation that a routed pod reads as its `ca.crt`.
-pub(crate) const CA_BUNDLE: &str = "weir.dev/ca-bundle";
+pub const CA_BUNDLE: &str = "weir.dev/ca-bundle";
 /// The annotation with the [`Mode`] of a routed pod.
-pub(crate) const ROUTED: &str = "weir.dev/routed";
+pub const ROUTED: &str = "weir.dev/routed";
 /// The annotation with the reason why a labelled pod was left alone.
-pub(crate) const NOT_ROUTED: &str = "weir.dev/not-routed";
+pub const NOT_ROUTED: &str = "weir.dev/not-routed";
 
 /// The behavior of a routed pod while no pod of weir is ready.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Mode {
+pub enum Mode {
     /// The apiserver answers while weir is down.
     Preferred,
     /// Connections are refused while weir is down.
@@ -49,11 +67,13 @@ pub(crate) enum Mode {
 }
 
 impl Mode {
-    pub(crate) fn parse(value: &str) -> Option<Self> {
+    /// Parses a value of [`LABEL`].
+    pub fn parse(value: &str) -> Option<Self> {
         [Self::Preferred, Self::Required].into_iter().find(|mode| mode.as_str() == value)
     }
 
-    pub(crate) fn as_str(self) -> &'static str {
+    /// The value of [`LABEL`].
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Preferred => "preferred",
             Self::Required => "required",
@@ -62,6 +82,6 @@ impl Mode {
 }
 
 /// The elements of a JSON array; none for any other value.
-pub(crate) fn items(value: &serde_json::Value) -> &[serde_json::Value] {
+pub fn items(value: &serde_json::Value) -> &[serde_json::Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }

@@ -14,7 +14,7 @@ use weir_daemon::clients::ListenerCertificate;
 use weir_daemon::tls::{provider, server_verifier};
 
 use super::*;
-use crate::routing::install::tests::install;
+use crate::install::tests::install;
 
 struct Client {
     sender: SendRequest<Full<Bytes>>,

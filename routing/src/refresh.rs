@@ -25,35 +25,47 @@ const INTERVAL: Duration = Duration::from_secs(10);
 
 /// All that the webhook needs to answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct State {
+pub struct State {
     /// The install, or the reason why no pod can be routed, for the pod's creator.
     pub(super) install: Result<Install, String>,
     pub(super) has_fallback: bool,
 }
 
 /// The inputs of the webhook's state that do not come from the cluster.
-pub(crate) struct WebhookInputs {
-    pub(crate) ca_file: PathBuf,
-    pub(crate) cluster_domain: String,
-    pub(crate) tls: ClientTls,
+pub struct WebhookInputs {
+    /// The file with the CAs of weir's serving certificate.
+    pub ca_file: PathBuf,
+    /// The DNS domain of the cluster.
+    pub cluster_domain: String,
+    /// weir's serving certificate.
+    pub tls: ClientTls,
 }
 
-pub(crate) struct Refresher {
-    pub(crate) upstream: Upstream,
-    pub(crate) service: ServiceName,
+/// The task that keeps the fallback and the webhook's [`State`] current.
+pub struct Refresher {
+    /// The apiservers of the cluster.
+    pub upstream: Upstream,
+    /// The Service of `required` pods.
+    pub service: ServiceName,
     /// `None` if only the fallback is kept.
-    pub(crate) webhook: Option<WebhookInputs>,
-    pub(crate) state: watch::Sender<Arc<State>>,
+    pub webhook: Option<WebhookInputs>,
+    /// Receives the state after each round.
+    pub state: watch::Sender<Arc<State>>,
 }
 
+/// The reason why the webhook cannot route pods.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum RefreshError {
+pub enum RefreshError {
+    /// The CA file cannot be read.
     #[error("cannot read {0:?}")]
     ReadCa(PathBuf, #[source] std::io::Error),
+    /// The CA file has no certificates.
     #[error("{0:?} is not a PEM file with certificates")]
     ParseCa(PathBuf),
+    /// Routed pods would reject weir's certificate for this name.
     #[error("weir's serving certificate is not valid for {0} under its CA")]
     Serving(String, #[source] BoxError),
+    /// The install cannot be read or used.
     #[error(transparent)]
     Install(#[from] InstallError),
 }
@@ -68,12 +80,13 @@ impl Default for State {
 }
 
 impl State {
-    pub(crate) fn can_route(&self) -> bool {
+    /// Whether a pod can be routed in either mode.
+    pub fn can_route(&self) -> bool {
         self.install.is_ok() && self.has_fallback
     }
 
     /// The CAs that a new pod is given. Empty while no pod can be routed.
-    pub(crate) fn ca_bundle(&self) -> &str {
+    pub fn ca_bundle(&self) -> &str {
         self.install.as_ref().map_or("", |install| &install.ca_bundle)
     }
 
@@ -89,7 +102,7 @@ impl State {
 
 impl Refresher {
     /// Runs until it is dropped.
-    pub(crate) async fn run(self) {
+    pub async fn run(self) {
         let mut backoff = Backoff::cheap();
         let mut has_failed = false;
         loop {
@@ -160,7 +173,7 @@ impl WebhookInputs {
 }
 
 /// Reads weir's CA certificates.
-pub(crate) async fn read_ca(path: &Path) -> Result<String, RefreshError> {
+pub async fn read_ca(path: &Path) -> Result<String, RefreshError> {
     let pem = tokio::fs::read(path).await.map_err(|error| RefreshError::ReadCa(path.to_owned(), error))?;
     install::certificates(&text::decode_pem(&pem)).ok_or_else(|| RefreshError::ParseCa(path.to_owned()))
 }
@@ -176,9 +189,9 @@ mod tests {
     use weir_upstream::{Origin, UpstreamOptions};
 
     use super::*;
-    use crate::routing::API_NAME;
-    use crate::routing::client::RequestError;
-    use crate::routing::install::tests::install;
+    use crate::API_NAME;
+    use crate::client::RequestError;
+    use crate::install::tests::install;
     use crate::saved_text::windows_forms;
 
     fn tls(name: &str) -> ClientTls {

@@ -5,7 +5,7 @@
 use serde_json::{Value, json};
 
 use super::{NO_TOKEN, containers, name_of};
-use crate::routing::{CA_BUNDLE, ROOT_CA, items};
+use crate::{CA_BUNDLE, ROOT_CA, items};
 
 const TOKEN_DIRECTORY: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const CA_FILE: &str = "ca.crt";

@@ -96,7 +96,7 @@ fn diff(path: &str, old: &Value, new: &Value, patch: &mut Vec<Value>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::routing::install::tests::install;
+    use crate::install::tests::install;
 
     fn respond(request: &Value) -> Value {
         let body = json!({"apiVersion": API_VERSION, "kind": KIND, "request": request}).to_string();

@@ -18,49 +18,62 @@ use super::{API_NAME, Mode, ROOT_CA, items};
 
 const WEBHOOKS: &str = "/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations\
                         ?labelSelector=app.kubernetes.io%2Fname%3Dweir";
-pub(crate) const DEFAULT_CLUSTER_DOMAIN: &str = "cluster.local";
+/// The DNS domain of most clusters.
+pub const DEFAULT_CLUSTER_DOMAIN: &str = "cluster.local";
 /// The port that routed pods call.
 pub(super) const PORT: u16 = 443;
 
 /// The namespace and name of a Service.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ServiceName {
-    pub(crate) namespace: String,
-    pub(crate) name: String,
+pub struct ServiceName {
+    /// The namespace.
+    pub namespace: String,
+    /// The name.
+    pub name: String,
 }
 
 /// The facts about an install from which the others can be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Settings {
+pub struct Settings {
     /// The Service of `required` pods.
-    pub(crate) service: ServiceName,
-    /// weir's CA certificates, as [`certificates`] returns them.
-    pub(crate) ca: String,
-    pub(crate) cluster_domain: String,
+    pub service: ServiceName,
+    /// weir's CA certificates, in PEM and without any key.
+    pub ca: String,
+    /// The DNS domain of the cluster.
+    pub cluster_domain: String,
 }
 
 /// All that a routed pod is given.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Install {
-    pub(crate) settings: Settings,
-    /// The cluster IPs of weir's two Services, and of `default/kubernetes`.
-    pub(crate) required: IpAddr,
-    pub(crate) preferred: IpAddr,
-    pub(crate) apiserver: IpAddr,
+pub struct Install {
+    /// The facts from which the other fields were read.
+    pub settings: Settings,
+    /// The cluster IP of the Service of `required` pods.
+    pub required: IpAddr,
+    /// The cluster IP of the Service of `preferred` pods.
+    pub preferred: IpAddr,
+    /// The cluster IP of `default/kubernetes`.
+    pub apiserver: IpAddr,
     /// The cluster's whole bundle, followed by weir's CA.
-    pub(crate) ca_bundle: String,
+    pub ca_bundle: String,
 }
 
+/// The reason why an install cannot be read or used.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum InstallError {
+pub enum InstallError {
+    /// No apiserver accepts a connection.
     #[error(transparent)]
     Connect(#[from] ConnectError),
+    /// An object of the install cannot be read.
     #[error(transparent)]
     Request(#[from] RequestError),
+    /// Routed pods could not call this Service.
     #[error("the Service {0} has no cluster IP, or no port {PORT}")]
     Service(ServiceName),
+    /// This namespace lacks the cluster's CA bundle.
     #[error("the config map {0}/{ROOT_CA} has no ca.crt")]
     RootCa(String),
+    /// Routed pods would reject this apiserver's certificate.
     #[error("the certificate of the apiserver {0} is not valid for {API_NAME}")]
     Name(String),
 }
@@ -78,11 +91,12 @@ impl InstallError {
 
 impl ServiceName {
     /// The Service of `preferred` pods that belongs to this one.
-    pub(crate) fn preferred(&self) -> Self {
+    pub fn preferred(&self) -> Self {
         Self { namespace: self.namespace.clone(), name: format!("{}-preferred", self.name) }
     }
 
-    pub(crate) fn path(&self) -> String {
+    /// The path of the Service in the API.
+    pub fn path(&self) -> String {
         format!("/api/v1/namespaces/{}/services/{}", self.namespace, self.name)
     }
 
@@ -112,11 +126,12 @@ impl fmt::Display for ServiceName {
 
 impl Settings {
     /// Finds each install by its MutatingWebhookConfiguration, and assumes the default cluster domain.
-    pub(crate) async fn find(connection: &Connection) -> Result<Vec<Self>, RequestError> {
+    pub async fn find(connection: &Connection) -> Result<Vec<Self>, RequestError> {
         let list = client::get(connection, WEBHOOKS).await?;
         Ok(items(&list["items"]).iter().filter_map(Self::of_webhook_configuration).collect())
     }
 
+    /// `None` unless the MutatingWebhookConfiguration names a Service and a CA.
     pub(crate) fn of_webhook_configuration(configuration: &Value) -> Option<Self> {
         let client = &configuration["webhooks"][0]["clientConfig"];
         let service = &client["service"];
@@ -139,7 +154,8 @@ impl Settings {
 }
 
 impl Install {
-    pub(crate) async fn load(connection: &Connection, settings: Settings) -> Result<Self, InstallError> {
+    /// Reads the Services' addresses and the cluster's CA bundle.
+    pub async fn load(connection: &Connection, settings: Settings) -> Result<Self, InstallError> {
         let service = &settings.service;
         let kubernetes = ServiceName { namespace: "default".to_owned(), name: "kubernetes".to_owned() };
         let required = service.address(connection).await?;
@@ -154,7 +170,7 @@ impl Install {
     }
 
     /// The addresses of a routed pod's aliases, in order. Some clients try the second if the first fails.
-    pub(crate) fn addresses(&self, mode: Mode) -> Vec<IpAddr> {
+    pub fn addresses(&self, mode: Mode) -> Vec<IpAddr> {
         match mode {
             Mode::Preferred => vec![self.preferred, self.apiserver],
             Mode::Required => vec![self.required],
@@ -163,7 +179,7 @@ impl Install {
 }
 
 /// Checks that every apiserver that can be reached, and at least one, has a certificate for [`API_NAME`].
-pub(crate) async fn check_apiserver_name(upstream: &Upstream) -> Result<(), InstallError> {
+pub async fn check_apiserver_name(upstream: &Upstream) -> Result<(), InstallError> {
     let name = ServerName::try_from(API_NAME).expect("the constant is a DNS name");
     let instances = upstream.instances();
     let results = join_all(instances.iter().map(|instance| Box::pin(instance.serves_name(&name)))).await;
@@ -183,7 +199,7 @@ pub(crate) fn certificates(pem: &[u8]) -> Option<String> {
 }
 
 /// Parses a cluster's DNS domain. The apiserver would reject a pod with an invalid alias.
-pub(crate) fn cluster_domain(text: &str) -> Result<String, &'static str> {
+pub fn cluster_domain(text: &str) -> Result<String, &'static str> {
     let domain = text.strip_suffix('.').unwrap_or(text);
     let name = format!("{API_NAME}.{domain}");
     let is_valid = domain.split('.').all(is_label) && ServerName::try_from(name).is_ok();
@@ -195,16 +211,16 @@ pub(super) fn cluster_ip(service: &Value) -> Option<IpAddr> {
 }
 
 /// Whether the text is a DNS label, as the name of a namespace or Service is.
-pub(crate) fn is_label(text: &str) -> bool {
+pub fn is_label(text: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     (1..=63).contains(&text.len()) && text.bytes().all(is_allowed) && text.trim_matches('-') == text
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use super::*;
 
-    pub(in crate::routing) fn install() -> Install {
+    pub(crate) fn install() -> Install {
         let service = "weir/weir".parse().unwrap();
         Install {
             settings: Settings { service, ca: "weir\n".into(), cluster_domain: "cluster.local".into() },

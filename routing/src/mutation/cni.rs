@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::containers;
-use crate::routing::items;
+use crate::items;
 
 /// The places of CNI configuration and binaries, without a leading `/var`. `*` is any one segment.
 const DIRECTORIES: [&str; 12] = [

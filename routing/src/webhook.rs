@@ -43,7 +43,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longer than the apiserver's 90 s. If weir closed first, a review could be lost, and its pod would stay direct.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
-pub(crate) struct Webhook {
+/// The HTTPS server that answers admission reviews of pods.
+pub struct Webhook {
     state: watch::Receiver<Arc<State>>,
     large_bodies: Semaphore,
     lifecycle: Lifecycle,
@@ -66,12 +67,13 @@ enum Refusal {
 }
 
 impl Webhook {
-    pub(crate) fn new(state: watch::Receiver<Arc<State>>, lifecycle: Lifecycle) -> Arc<Self> {
+    /// Creates a webhook that answers from the latest `state`.
+    pub fn new(state: watch::Receiver<Arc<State>>, lifecycle: Lifecycle) -> Arc<Self> {
         Arc::new(Self { state, large_bodies: Semaphore::new(MAX_LARGE_BODIES), lifecycle })
     }
 
     /// Accepts connections until shutdown, which comes after the drain.
-    pub(crate) async fn run(self: Arc<Self>, port: ClientPort, tls: ClientTls) {
+    pub async fn run(self: Arc<Self>, port: ClientPort, tls: ClientTls) {
         let mut config = ServerConfig::clone(&tls.config());
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         let acceptor = TlsAcceptor::from(Arc::new(config));

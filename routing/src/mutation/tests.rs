@@ -1,7 +1,7 @@
 //! The mutation, rule by rule. [`apply`] checks for every case that a second call changes nothing.
 
 use super::*;
-use crate::routing::install::tests::install;
+use crate::install::tests::install;
 
 const DIRECTORY: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const ROUTED_PREFERRED: Outcome = Outcome::Routed(Mode::Preferred);

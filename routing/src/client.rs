@@ -11,27 +11,43 @@ use weir_upstream::{BoxError, ConnectError, Connection, Role, Upstream};
 const TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_RESPONSE_BYTES: usize = 4 << 20;
 
+/// A failed request.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum RequestError {
+pub enum RequestError {
+    /// The request got no usable response.
     #[error("{method} {path} failed")]
     Failed {
+        /// The method of the request.
         method: Method,
+        /// The path of the request.
         path: String,
+        /// The cause.
         #[source]
         source: BoxError,
     },
+    /// The apiserver responded with an error.
     #[error("{method} {path} got {status}: {message}")]
-    Status { method: Method, path: String, status: StatusCode, message: String },
+    Status {
+        /// The method of the request.
+        method: Method,
+        /// The path of the request.
+        path: String,
+        /// The status of the response.
+        status: StatusCode,
+        /// The message of the apiserver's `Status`.
+        message: String,
+    },
 }
 
 impl RequestError {
-    pub(crate) fn is_not_found(&self) -> bool {
+    /// Whether the apiserver responded with 404.
+    pub fn is_not_found(&self) -> bool {
         matches!(self, Self::Status { status: StatusCode::NOT_FOUND, .. })
     }
 }
 
 /// Connects to the first instance that accepts, and tries suspect ones last.
-pub(crate) async fn connect(upstream: &Upstream) -> Result<Connection, ConnectError> {
+pub async fn connect(upstream: &Upstream) -> Result<Connection, ConnectError> {
     let mut instances = upstream.instances().to_vec();
     instances.sort_by_cached_key(|instance| instance.is_suspect());
     let (last, others) = instances.split_last().expect("an upstream has an instance");
@@ -43,7 +59,8 @@ pub(crate) async fn connect(upstream: &Upstream) -> Result<Connection, ConnectEr
     Box::pin(last.connect(Role::Feed)).await
 }
 
-pub(crate) async fn get(connection: &Connection, path: &str) -> Result<Value, RequestError> {
+/// Reads an object or a list as JSON.
+pub async fn get(connection: &Connection, path: &str) -> Result<Value, RequestError> {
     send(connection, Method::GET, path, Bytes::new()).await
 }
 
