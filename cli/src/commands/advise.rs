@@ -18,12 +18,15 @@ mod tests;
 mod text;
 mod unpack;
 
-use std::io::{IsTerminal, stdin};
-use std::path::PathBuf;
+use std::io::{IsTerminal, stderr, stdin};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{ArgAction, Args};
-use weir_upstream::Origin;
+use serde::Serialize;
+use tokio::time::Instant;
+use weir_daemon::Lifecycle;
+use weir_upstream::{Origin, Upstream, UpstreamOptions};
 
 use crate::args::parse;
 use crate::error::CliError;
@@ -96,7 +99,7 @@ pub(crate) async fn advise(arguments: AdviseArguments) -> Result<(), CliError> {
     if from_cluster {
         let origin =
             if in_cluster { Origin::InCluster } else { Origin::Kubeconfig { path: kubeconfig, context } };
-        return metrics::from_cluster(origin, duration, output).await;
+        return print(&Box::pin(observe_cluster(origin, duration)).await?, metrics::render, output);
     }
     if kubeconfig.is_some() || context.is_some() || in_cluster {
         return Err(CliError::Usage(
@@ -104,13 +107,40 @@ pub(crate) async fn advise(arguments: AdviseArguments) -> Result<(), CliError> {
         ));
     }
     match scrapes.as_slice() {
-        [before, after] => metrics::from_files(before, after, duration, output),
-        _ => from_audit_logs(logs, output),
+        [before, after] => print(&compare_files(before, after, duration)?, metrics::render, output),
+        _ => print(&read_audit_logs(logs)?, text::render, output),
     }
 }
 
-/// Reads all logs and prints one report.
-fn from_audit_logs(mut logs: Vec<PathBuf>, format: OutputFormat) -> Result<(), CliError> {
+/// Scrapes the cluster's apiservers twice, `duration` apart.
+async fn observe_cluster(origin: Origin, duration: Duration) -> Result<metrics::Forecast, CliError> {
+    let lifecycle = Lifecycle::new();
+    let upstream = Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, &lifecycle).await;
+    let upstream = upstream.map_err(|error| CliError::usage("--kubeconfig", error))?;
+
+    let start = Instant::now();
+    let before = metrics::scrape_round(&upstream, None, start).await;
+    let before = before.map_err(|error| CliError::failed("read /metrics", error))?;
+    if stderr().is_terminal() {
+        output::note(&format!("Apiservers found: {}. Reading /metrics again in {duration:?}.", before.len()));
+    }
+    tokio::time::sleep(duration).await;
+    let after = metrics::scrape_round(&upstream, Some(&before), start).await;
+    let after = after.map_err(|error| CliError::failed("read /metrics again", error))?;
+    metrics::between(&before, &after, duration)
+        .map_err(|error| CliError::failed("compare the scrapes", error))
+}
+
+fn compare_files(before: &Path, after: &Path, duration: Duration) -> Result<metrics::Forecast, CliError> {
+    let read = |path: &Path| {
+        metrics::read_file(path)
+            .map_err(|error| CliError::usage(&format!("--metrics {}", path.display()), error))
+    };
+    metrics::between(&read(before)?, &read(after)?, duration)
+        .map_err(|error| CliError::usage("--metrics", error))
+}
+
+fn read_audit_logs(mut logs: Vec<PathBuf>) -> Result<report::Report, CliError> {
     if logs.is_empty() {
         if stdin().is_terminal() {
             return Err(CliError::Usage(
@@ -119,10 +149,13 @@ fn from_audit_logs(mut logs: Vec<PathBuf>, format: OutputFormat) -> Result<(), C
         }
         logs.push(PathBuf::from("-"));
     }
-    let report = files::report(&logs)?;
+    files::report(&logs).map_err(|error| CliError::usage(&error.name, error.source))
+}
+
+fn print<T: Serialize>(report: &T, render: fn(&T) -> String, format: OutputFormat) -> Result<(), CliError> {
     let printed = match format {
-        OutputFormat::Text => text::render(&report),
-        OutputFormat::Json => output::json(&report),
+        OutputFormat::Text => render(report),
+        OutputFormat::Json => output::json(report),
     };
     output::print(&printed).map(drop)
 }

@@ -5,12 +5,22 @@ use std::fs::File;
 use std::io::{self, stdin};
 use std::path::{Path, PathBuf};
 
+use weir_daemon::escape;
+
 use super::input::{self, InputError};
 use super::progress::Progress;
 use super::report::Report;
 use super::tally::Tally;
-use crate::error::CliError;
-use crate::report::text::Text;
+
+/// A log that cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("{name}")]
+pub(super) struct LogError {
+    /// The log's path, escaped for a terminal.
+    pub(super) name: String,
+    /// The cause.
+    pub(super) source: InputError,
+}
 
 #[derive(Default)]
 struct Files {
@@ -18,40 +28,43 @@ struct Files {
     /// Canonical paths, which also end a loop of links.
     seen: HashSet<PathBuf>,
     first_unreadable: Option<String>,
-    /// The files in folders that are not audit logs, each with its error.
-    skipped: Vec<String>,
+    /// The files in folders that are not audit logs.
+    skipped: Vec<LogError>,
 }
 
-pub(super) fn report(paths: &[PathBuf]) -> Result<Report, CliError> {
+/// Reads all logs and folders of logs. The path `-` is standard input.
+pub(super) fn report(paths: &[PathBuf]) -> Result<Report, LogError> {
     let mut files = Files::default();
     for path in paths {
         files.add(path, false)?;
     }
     let mut report = Report::new(&files.tally, files.first_unreadable);
-    if let Some(first) = files.skipped.first() {
+    let skipped = files.skipped.len();
+    if let Some(first) = files.skipped.into_iter().next() {
         if report.events == 0 {
-            return Err(CliError::Usage(first.clone()));
+            return Err(first);
         }
-        report.warnings.push(format!("Skipped files: {}. The first is {first}.", files.skipped.len()));
+        report.warnings.push(format!("Skipped files: {skipped}. The first is {first}: {}.", first.source));
     }
     Ok(report)
 }
 
 impl Files {
-    fn add(&mut self, path: &Path, is_in_folder: bool) -> Result<(), CliError> {
+    fn add(&mut self, path: &Path, is_in_folder: bool) -> Result<(), LogError> {
         if !self.seen.insert(path.canonicalize().unwrap_or_else(|_| path.to_owned())) {
             return Ok(());
         }
         let is_stdin = path == Path::new("-");
-        let name =
-            Text::from(if is_stdin { "standard input".to_owned() } else { path.display().to_string() });
+        let name = if is_stdin { "standard input".into() } else { path.to_string_lossy() };
+        let name = escape::line(&name);
+        let failure = |source| LogError { name: name.to_string(), source };
         let unreadable = self.tally.unreadable;
         let result = if is_stdin {
             input::read(Progress::new(stdin(), 0), &mut self.tally)
         } else if path.is_dir() {
-            let entries = entries(path).map_err(|error| CliError::usage(name.as_str(), error))?;
+            let entries = entries(path).map_err(|error| failure(InputError::Folder(error)))?;
             if entries.is_empty() && !is_in_folder {
-                return Err(CliError::Usage(format!("{name}: the folder has no files")));
+                return Err(failure(InputError::EmptyFolder));
             }
             return entries.iter().try_for_each(|entry| self.add(entry, true));
         } else {
@@ -64,9 +77,9 @@ impl Files {
             }
             Err(error @ InputError::NoEvents) if is_in_folder => {
                 self.tally.unreadable = unreadable;
-                self.skipped.push(format!("{name}: {error}"));
+                self.skipped.push(failure(error));
             }
-            Err(error) => return Err(CliError::usage(name.as_str(), error)),
+            Err(error) => return Err(failure(error)),
         }
         Ok(())
     }

@@ -27,6 +27,10 @@ pub(super) enum InputError {
          them with --audit-log-format=json; for scrapes of /metrics, use --metrics BEFORE AFTER"
     )]
     NoEvents,
+    #[error(transparent)]
+    Folder(io::Error),
+    #[error("the folder has no files")]
+    EmptyFolder,
 }
 
 /// Adds a log to the tally. Returns the number of the line on which its first unreadable value begins.

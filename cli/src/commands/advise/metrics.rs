@@ -33,54 +33,32 @@ use std::fs::File;
 use std::path::Path;
 use std::time::Duration;
 
-use weir_upstream::Origin;
-
-use self::export::ScrapeError;
-use self::forecast::Forecast;
+pub(super) use self::cluster::scrape_round;
+pub(super) use self::export::ScrapeError;
+pub(super) use self::forecast::Forecast;
 use self::interval::Interval;
-use self::scrape::Scrape;
+pub(super) use self::interval::IntervalError;
+pub(super) use self::scrape::Scrape;
+pub(super) use self::text::render;
 use self::weights::Weights;
-use crate::error::CliError;
-use crate::output::{self, OutputFormat};
 
-/// Prints the forecast for two saved scrapes. `duration` counts only if the scrapes do not tell the time.
-pub(super) fn from_files(
-    before: &Path,
-    after: &Path,
+/// Reads a saved scrape of one apiserver, or an export of several.
+pub(super) fn read_file(path: &Path) -> Result<Vec<Scrape>, ScrapeError> {
+    File::open(path).map_err(ScrapeError::Read).and_then(export::read)
+}
+
+/// The forecast for the time between two scrapes. `duration` counts only if the scrapes do not tell the time.
+pub(super) fn between(
+    before: &[Scrape],
+    after: &[Scrape],
     duration: Duration,
-    format: OutputFormat,
-) -> Result<(), CliError> {
-    let interval = Interval::between(&read_file(before)?, &read_file(after)?, duration);
-    let mut interval = interval.map_err(|error| CliError::usage("--metrics", error))?;
+) -> Result<Forecast, IntervalError> {
+    let mut interval = Interval::between(before, after, duration)?;
     if !interval.has_own_clock {
         let seconds = interval.seconds;
         interval.warnings.push(format!(
             "The scrapes do not tell how far apart they are, so {seconds:.0} s is assumed. Set --duration."
         ));
     }
-    print(&interval, format)
-}
-
-/// Scrapes the cluster twice, and prints the forecast.
-pub(super) async fn from_cluster(
-    origin: Origin,
-    duration: Duration,
-    format: OutputFormat,
-) -> Result<(), CliError> {
-    let interval = Box::pin(cluster::observe(origin, duration)).await?;
-    print(&interval, format)
-}
-
-fn read_file(path: &Path) -> Result<Vec<Scrape>, CliError> {
-    let scrape = File::open(path).map_err(ScrapeError::Read).and_then(export::read);
-    scrape.map_err(|error| CliError::usage(&format!("--metrics {}", path.display()), error))
-}
-
-fn print(interval: &Interval, format: OutputFormat) -> Result<(), CliError> {
-    let forecast = Forecast::new(interval, &Weights::nearest_to(interval.minor_release));
-    let printed = match format {
-        OutputFormat::Text => text::render(&forecast),
-        OutputFormat::Json => output::json(&forecast),
-    };
-    output::print(&printed).map(drop)
+    Ok(Forecast::new(&interval, &Weights::nearest_to(interval.minor_release)))
 }

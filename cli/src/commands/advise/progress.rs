@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal, Read, Write, stderr};
 use std::time::{Duration, Instant};
 
-use crate::output;
+use weir_daemon::format;
 
 const WIDTH: usize = 30;
 const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
@@ -47,10 +47,10 @@ impl<R> Drop for Progress<R> {
 
 fn line(done: u64, size: u64) -> String {
     if done > size {
-        return format!("{} read", output::bytes(done));
+        return format!("{} read", format::bytes(done));
     }
     let bar = "#".repeat((done as f64 / size as f64 * WIDTH as f64) as usize);
-    format!("[{bar:WIDTH$}] {} of {}", output::bytes(done), output::bytes(size))
+    format!("[{bar:WIDTH$}] {} of {}", format::bytes(done), format::bytes(size))
 }
 
 #[cfg(test)]

@@ -6,6 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 use weir_core::GroupResource;
 use weir_core::built_in::mirrored_on_demand;
+use weir_daemon::escape;
+use weir_daemon::format::first_of;
 use weir_reads::pass::PassReason;
 use weir_routing::install::is_label;
 
@@ -13,8 +15,6 @@ use super::event::{Outcome, VERBS};
 use super::fleets::MAX_LISTS;
 use super::pollers::{self, MAX_READS};
 use super::tally::{KUBELETS, MAX_REMEMBERED, MAX_ROWS, OTHERS, Row, Tally};
-use crate::output::first_of;
-use crate::report::text::Text;
 
 const ASSUMPTIONS: [&str; 8] = [
     "Audit events have no Accept header. Clients are taken to ask for JSON or protobuf, not Tables or YAML.",
@@ -38,7 +38,8 @@ pub(super) struct Counts {
 
 #[derive(Debug, Serialize)]
 pub(super) struct Client {
-    pub(super) user: Text,
+    /// The name, escaped for a terminal.
+    pub(super) user: String,
     #[serde(flatten)]
     pub(super) counts: Counts,
     /// The command or shell comment on how to route it, or the reason why it should stay direct.
@@ -172,7 +173,7 @@ impl Report {
             Ok(_) => (&mut self.direct, "mirrors would serve none of its reads".to_owned()),
             Err(reason) => (&mut self.direct, reason.to_owned()),
         };
-        list.push(Client { user: Text::from(user), counts, advice });
+        list.push(Client { user: escape::line(user).into_owned(), counts, advice });
     }
 }
 
@@ -189,7 +190,7 @@ impl NextStep {
             false => ("route the workloads that read events", routable),
             true => ("give weir's address to the clients that read events", outside),
         };
-        let action = format!("{step}, which run as {}", Text::from(first_of(&users, 3)));
+        let action = format!("{step}, which run as {}", escape::line(&first_of(&users, 3)));
         (!users.is_empty()).then_some(Self { action, guide: pollers::GUIDE })
     }
 }

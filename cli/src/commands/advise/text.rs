@@ -2,11 +2,11 @@
 
 use std::cmp::Reverse;
 
+use weir_daemon::format::{align, percent};
 use weir_reads::pass::PassReason;
 
 use super::report::{Client, Counts, Report};
 use super::tally::KUBELETS;
-use crate::output::{align, percent};
 
 /// The rows of a table of clients. JSON has all.
 const SHOWN_CLIENTS: usize = 20;
@@ -25,6 +25,7 @@ const EXPLANATIONS: [(PassReason, &str); 8] = [
     (PassReason::NotARead, "invalid URIs"),
 ];
 
+/// The report for a person.
 pub(super) fn render(report: &Report) -> String {
     let mut lines =
         vec![format!("Audit events: {}. Reads of objects: {}.", report.events, report.total.reads)];

@@ -3,23 +3,18 @@
 //! Each scrape has a new connection. So a balancer of connections chooses anew, and no connection has to survive the
 //! interval. A scrape can take an apiserver a second, so only one is in flight.
 
-use std::io::{IsTerminal, stderr};
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Request, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use tokio::time::Instant;
-use weir_daemon::Lifecycle;
 use weir_routing::client;
-use weir_upstream::{BoxError, ConnectError, Origin, Upstream, UpstreamOptions};
+use weir_upstream::{BoxError, ConnectError, Upstream};
 
 use super::export::{self, MAX_BYTES, ScrapeError};
-use super::interval::Interval;
 use super::round::Round;
 use super::scrape::Scrape;
-use crate::error::CliError;
-use crate::output;
 
 /// kube-apiserver's own timeout for a request.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -27,7 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const ROUND_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Debug, thiserror::Error)]
-enum FetchError {
+pub(in crate::commands::advise) enum FetchError {
     #[error("cannot connect to the cluster")]
     Connect(#[source] ConnectError),
     #[error("the request failed")]
@@ -43,31 +38,14 @@ enum FetchError {
     Scrape(ScrapeError),
 }
 
-/// Returns the work of the cluster's apiservers over the next `duration`.
-pub(super) async fn observe(origin: Origin, duration: Duration) -> Result<Interval, CliError> {
-    let lifecycle = Lifecycle::new();
-    let upstream = Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, &lifecycle).await;
-    let upstream = upstream.map_err(|error| CliError::usage("--kubeconfig", error))?;
-
-    let start = Instant::now();
-    let before = scrape_round(&upstream, Round::default(), start).await;
-    let before = before.map_err(|error| CliError::failed("read /metrics", error))?;
-    if stderr().is_terminal() {
-        output::note(&format!("Apiservers found: {}. Reading /metrics again in {duration:?}.", before.len()));
-    }
-    tokio::time::sleep(duration).await;
-    let after = scrape_round(&upstream, Round::after(&before), start).await;
-    let after = after.map_err(|error| CliError::failed("read /metrics again", error))?;
-    Interval::between(&before, &after, duration)
-        .map_err(|error| CliError::failed("compare the scrapes", error))
-}
-
-/// Fails only if no scrape succeeds, since one apiserver may be down. The scrapes' times count from `start`.
-async fn scrape_round(
+/// Scrapes each apiserver that it can find, or in the second round those of the `earlier` one. Fails only if no scrape
+/// succeeds, since one apiserver may be down. The scrapes' times count from `start`.
+pub(in crate::commands::advise) async fn scrape_round(
     upstream: &Upstream,
-    mut round: Round<'_>,
+    earlier: Option<&[Scrape]>,
     start: Instant,
 ) -> Result<Vec<Scrape>, FetchError> {
+    let mut round = earlier.map(Round::after).unwrap_or_default();
     let deadline = Instant::now() + ROUND_TIMEOUT;
     let mut last_error = None;
     while !round.is_complete() && Instant::now() < deadline {

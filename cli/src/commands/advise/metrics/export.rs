@@ -18,7 +18,7 @@ const MAX_RESOURCES: usize = 100_000;
 const MAX_LABEL_CHARS: usize = 256;
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ScrapeError {
+pub(in crate::commands::advise) enum ScrapeError {
     #[error("cannot read it")]
     Read(#[source] io::Error),
     #[error("it is larger than 1 GiB; remove the lines that contain _bucket")]

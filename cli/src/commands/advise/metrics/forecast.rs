@@ -28,7 +28,7 @@ const LISTED_RESOURCES: usize = 5;
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Forecast {
+pub(in crate::commands::advise) struct Forecast {
     /// The apiservers that were scraped twice. All figures are their sums.
     pub(super) apiservers: usize,
     pub(super) seconds: f64,

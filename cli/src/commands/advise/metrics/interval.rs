@@ -13,7 +13,7 @@ const LEAST_SHARE_OF_NODES: f64 = 0.8;
 const MIN_SECONDS: f64 = 0.001;
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum IntervalError {
+pub(in crate::commands::advise) enum IntervalError {
     #[error("the apiserver has restarted between the scrapes, or a new one has replaced it; scrape it again")]
     Restarted,
     #[error(

@@ -1,9 +1,11 @@
 //! The forecast as text.
 
-use super::forecast::{Forecast, Outcome, Verdict};
-use crate::output::align;
+use weir_daemon::format::align;
 
-pub(super) fn render(forecast: &Forecast) -> String {
+use super::forecast::{Forecast, Outcome, Verdict};
+
+/// The forecast for a person.
+pub(in crate::commands::advise) fn render(forecast: &Forecast) -> String {
     let Forecast { seconds, apiserver_cores, all_moved, kubelets_direct, next_step, .. } = forecast;
     let subject = match forecast.apiservers {
         1 => "1 apiserver was measured. It".to_owned(),
