@@ -93,7 +93,7 @@ bench-scale: build ## memory and CPU time for up to 16 shards and 1,000,000 pods
 bench-round-trips: build ## a large list over links of 2, 20 and 80 ms; needs root; updates docs/performance.md
 	$(BENCH) round-trips
 
-bench-weights: export WEIGHTS_FILE ?= $(CURDIR)/cli/src/commands/advise/metrics/weights.json
+bench-weights: export WEIGHTS_FILE ?= $(CURDIR)/forecast/src/metrics/weights.json
 bench-weights: build ## the weights of `weir advise` for the pinned and the newest kube-apiserver, or for WEIR_RELEASE; updates their file
 	for release in $(or $(WEIR_RELEASE),pinned newest); do WEIR_RELEASE=$$release $(BENCH) weights || exit; done
 

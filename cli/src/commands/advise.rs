@@ -1,23 +1,6 @@
 //! `weir advise`: forecasts from an apiserver's audit log which reads mirrors would serve, or from its
 //! [metrics] how much CPU time weir would save.
 
-mod clients;
-mod event;
-mod files;
-mod fleets;
-mod gke;
-mod input;
-mod json;
-mod metrics;
-mod pollers;
-mod progress;
-mod report;
-mod tally;
-#[cfg(test)]
-mod tests;
-mod text;
-mod unpack;
-
 use std::io::{IsTerminal, stderr, stdin};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -26,6 +9,7 @@ use clap::{ArgAction, Args};
 use serde::Serialize;
 use tokio::time::Instant;
 use weir_daemon::Lifecycle;
+use weir_forecast::{audit, metrics};
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
 
 use crate::args::parse;
@@ -108,7 +92,7 @@ pub(crate) async fn advise(arguments: AdviseArguments) -> Result<(), CliError> {
     }
     match scrapes.as_slice() {
         [before, after] => print(&compare_files(before, after, duration)?, metrics::render, output),
-        _ => print(&read_audit_logs(logs)?, text::render, output),
+        _ => print(&read_audit_logs(logs)?, audit::render, output),
     }
 }
 
@@ -140,7 +124,7 @@ fn compare_files(before: &Path, after: &Path, duration: Duration) -> Result<metr
         .map_err(|error| CliError::usage("--metrics", error))
 }
 
-fn read_audit_logs(mut logs: Vec<PathBuf>) -> Result<report::Report, CliError> {
+fn read_audit_logs(mut logs: Vec<PathBuf>) -> Result<audit::Report, CliError> {
     if logs.is_empty() {
         if stdin().is_terminal() {
             return Err(CliError::Usage(
@@ -149,7 +133,7 @@ fn read_audit_logs(mut logs: Vec<PathBuf>) -> Result<report::Report, CliError> {
         }
         logs.push(PathBuf::from("-"));
     }
-    files::report(&logs).map_err(|error| CliError::usage(&error.name, error.source))
+    audit::report(&logs).map_err(|error| CliError::usage(&error.name, error.source))
 }
 
 fn print<T: Serialize>(report: &T, render: fn(&T) -> String, format: OutputFormat) -> Result<(), CliError> {

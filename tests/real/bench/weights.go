@@ -17,7 +17,7 @@ import (
 	"weir.dev/tests/real/internal/cluster"
 )
 
-// weights are microseconds of CPU time. Their reader is cli/src/commands/advise/metrics/weights.rs, which explains each.
+// weights are microseconds of CPU time. Their reader is forecast/src/metrics/weights.rs, which explains each.
 type weights struct {
 	MeasuredOn string           `json:"measuredOn"`
 	APIServer  apiserverWeights `json:"apiserver"`

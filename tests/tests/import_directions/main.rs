@@ -8,7 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The workspace crates that each crate may depend on.
-const CRATES: [(&str, &[&str]); 14] = [
+const CRATES: [(&str, &[&str]); 15] = [
     ("core", &[]),
     ("controllers/rust", &[]),
     ("proto", &["weir-core"]),
@@ -34,6 +34,7 @@ const CRATES: [(&str, &[&str]); 14] = [
         ],
     ),
     ("routing", &["weir-daemon", "weir-upstream"]),
+    ("forecast", &["weir-core", "weir-daemon", "weir-upstream", "weir-reads", "weir-routing"]),
     ("sim", &["weir-core"]),
     ("bench", &["weir-core", "weir-daemon", "weir-upstream", "weir-sim"]),
     (
@@ -45,11 +46,11 @@ const CRATES: [(&str, &[&str]); 14] = [
             "weir-peer",
             "weir-upstream",
             "weir-shard-node",
-            "weir-reads",
             "weir-proxy",
             "weir-sim",
             "weir-bench",
             "weir-routing",
+            "weir-forecast",
         ],
     ),
     (

@@ -5,10 +5,8 @@
 
 use std::collections::HashMap;
 
-/// The guide for the clients that read Events.
-pub(super) const GUIDE: &str = "docs/guides/job-runners.md";
 /// So many lists or watches of Events within a minute start their mirror.
-pub(super) const READS_PER_MINUTE: usize = 10;
+pub(crate) const READS_PER_MINUTE: usize = 10;
 /// A poller is a user who has listed the Events of one namespace so many times within [`POLL_MILLISECONDS`].
 const POLLS: usize = 3;
 const POLL_MILLISECONDS: u64 = 10_000;

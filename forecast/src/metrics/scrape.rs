@@ -30,7 +30,7 @@ const OPTIONAL: [(&str, &str); 3] = [
 
 /// The state of one apiserver process.
 #[derive(Debug, Default)]
-pub(in crate::commands::advise) struct Scrape {
+pub struct Scrape {
     /// The label `instance` of an export, or empty.
     pub(super) instance: String,
     /// In seconds since 1970. It identifies the process.

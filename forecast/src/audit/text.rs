@@ -26,7 +26,7 @@ const EXPLANATIONS: [(PassReason, &str); 8] = [
 ];
 
 /// The report for a person.
-pub(super) fn render(report: &Report) -> String {
+pub fn render(report: &Report) -> String {
     let mut lines =
         vec![format!("Audit events: {}. Reads of objects: {}.", report.events, report.total.reads)];
     if let Some(first) = &report.first_unreadable {

@@ -8,7 +8,7 @@ use super::counts::Counter;
 use super::event_costs as costs;
 use super::interval::Interval;
 use super::names::EVENTS;
-use crate::commands::advise::pollers::READS_PER_MINUTE;
+use crate::audit::pollers::READS_PER_MINUTE;
 
 /// The counts of Events over the interval.
 pub(super) struct EventReads {

@@ -8,7 +8,7 @@ use weir_daemon::text;
 const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
 
 /// Decompresses `source` if it is gzip, and decodes its text.
-pub(super) fn unpack<'a>(mut source: impl Read + 'a) -> io::Result<impl Read + 'a> {
+pub(crate) fn unpack<'a>(mut source: impl Read + 'a) -> io::Result<impl Read + 'a> {
     let mut head = Vec::new();
     source.by_ref().take(GZIP_MAGIC.len() as u64).read_to_end(&mut head)?;
     let is_gzip = head == GZIP_MAGIC;

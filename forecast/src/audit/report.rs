@@ -13,8 +13,9 @@ use weir_routing::install::is_label;
 
 use super::event::{Outcome, VERBS};
 use super::fleets::MAX_LISTS;
-use super::pollers::{self, MAX_READS};
+use super::pollers::MAX_READS;
 use super::tally::{KUBELETS, MAX_REMEMBERED, MAX_ROWS, OTHERS, Row, Tally};
+use crate::EVENTS_GUIDE;
 
 const ASSUMPTIONS: [&str; 8] = [
     "Audit events have no Accept header. Clients are taken to ask for JSON or protobuf, not Tables or YAML.",
@@ -69,9 +70,10 @@ pub(super) struct OnDemand {
     pub(super) extra_resources: BTreeSet<String>,
 }
 
+/// The forecast from audit logs. It serializes as the JSON of `weir advise`.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Report {
+pub struct Report {
     pub(super) events: u64,
     pub(super) unreadable: u64,
     pub(super) first_unreadable: Option<String>,
@@ -191,7 +193,7 @@ impl NextStep {
             true => ("give weir's address to the clients that read events", outside),
         };
         let action = format!("{step}, which run as {}", escape::line(&first_of(&users, 3)));
-        (!users.is_empty()).then_some(Self { action, guide: pollers::GUIDE })
+        (!users.is_empty()).then_some(Self { action, guide: EVENTS_GUIDE })
     }
 }
 

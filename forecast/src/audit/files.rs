@@ -15,11 +15,11 @@ use super::tally::Tally;
 /// A log that cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[error("{name}")]
-pub(super) struct LogError {
+pub struct LogError {
     /// The log's path, escaped for a terminal.
-    pub(super) name: String,
+    pub name: String,
     /// The cause.
-    pub(super) source: InputError,
+    pub source: InputError,
 }
 
 #[derive(Default)]
@@ -33,7 +33,7 @@ struct Files {
 }
 
 /// Reads all logs and folders of logs. The path `-` is standard input.
-pub(super) fn report(paths: &[PathBuf]) -> Result<Report, LogError> {
+pub fn report(paths: &[PathBuf]) -> Result<Report, LogError> {
     let mut files = Files::default();
     for path in paths {
         files.add(path, false)?;

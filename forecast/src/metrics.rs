@@ -1,9 +1,9 @@
 //! Forecasts from two scrapes of each apiserver's `/metrics` how much of their CPU time weir would save.
 //!
-//! 1. [`export`] reads a [`scrape`] of each apiserver, and [`interval`] adds up the differences of two scrapes.
-//! 2. [`work`] multiplies each count by a measured [weight](weights). [`events`] adds the reads of Events from etcd.
-//! 3. [`setup`] estimates which part of that work would move to weir, and what weir would add.
-//! 4. [`forecast`] turns those sums into shares.
+//! 1. `export` reads a scrape of each apiserver, and `interval` adds up the differences of two scrapes.
+//! 2. `work` multiplies each count by a measured weight. `events` adds the reads of Events from etcd.
+//! 3. `setup` estimates which part of that work would move to weir, and what weir would add.
+//! 4. `forecast` turns those sums into shares.
 //!
 //! Only the ratios of the weights matter for a share, so the speed of the apiserver's machine cancels. Work
 //! that no metric counts, such as TLS handshakes, is thereby spread over the counted work.
@@ -33,26 +33,22 @@ use std::fs::File;
 use std::path::Path;
 use std::time::Duration;
 
-pub(super) use self::cluster::scrape_round;
-pub(super) use self::export::ScrapeError;
-pub(super) use self::forecast::Forecast;
+pub use self::cluster::{FetchError, scrape_round};
+pub use self::export::ScrapeError;
+pub use self::forecast::Forecast;
 use self::interval::Interval;
-pub(super) use self::interval::IntervalError;
-pub(super) use self::scrape::Scrape;
-pub(super) use self::text::render;
+pub use self::interval::IntervalError;
+pub use self::scrape::Scrape;
+pub use self::text::render;
 use self::weights::Weights;
 
 /// Reads a saved scrape of one apiserver, or an export of several.
-pub(super) fn read_file(path: &Path) -> Result<Vec<Scrape>, ScrapeError> {
+pub fn read_file(path: &Path) -> Result<Vec<Scrape>, ScrapeError> {
     File::open(path).map_err(ScrapeError::Read).and_then(export::read)
 }
 
 /// The forecast for the time between two scrapes. `duration` counts only if the scrapes do not tell the time.
-pub(super) fn between(
-    before: &[Scrape],
-    after: &[Scrape],
-    duration: Duration,
-) -> Result<Forecast, IntervalError> {
+pub fn between(before: &[Scrape], after: &[Scrape], duration: Duration) -> Result<Forecast, IntervalError> {
     let mut interval = Interval::between(before, after, duration)?;
     if !interval.has_own_clock {
         let seconds = interval.seconds;

@@ -21,26 +21,32 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// A round starts no scrape after this time. It allows for one apiserver that hangs.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(120);
 
+/// The reason why an apiserver cannot be scraped.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::commands::advise) enum FetchError {
+pub enum FetchError {
+    /// No apiserver accepts a connection.
     #[error("cannot connect to the cluster")]
     Connect(#[source] ConnectError),
+    /// The request got no complete response.
     #[error("the request failed")]
     Request(#[source] BoxError),
+    /// The user may not get `/metrics`.
     #[error(
         "403 Forbidden: the user needs a ClusterRole with the verb get on the nonResourceURL /metrics, such as \
          system:monitoring"
     )]
     Forbidden,
+    /// The apiserver responded with another error.
     #[error("the apiserver responded with {0}")]
     Status(StatusCode),
+    /// The response is no usable scrape.
     #[error(transparent)]
     Scrape(ScrapeError),
 }
 
 /// Scrapes each apiserver that it can find, or in the second round those of the `earlier` one. Fails only if no scrape
 /// succeeds, since one apiserver may be down. The scrapes' times count from `start`.
-pub(in crate::commands::advise) async fn scrape_round(
+pub async fn scrape_round(
     upstream: &Upstream,
     earlier: Option<&[Scrape]>,
     start: Instant,

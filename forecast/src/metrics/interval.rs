@@ -12,17 +12,22 @@ const LEAST_SHARE_OF_NODES: f64 = 0.8;
 /// A clock that has advanced less is taken to be stuck. The bound keeps all rates finite.
 const MIN_SECONDS: f64 = 0.001;
 
+/// The reason why two scrapes cannot be compared.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(in crate::commands::advise) enum IntervalError {
+pub enum IntervalError {
+    /// The second scrape is of a newer process.
     #[error("the apiserver has restarted between the scrapes, or a new one has replaced it; scrape it again")]
     Restarted,
+    /// The scrapes are of unrelated processes.
     #[error(
         "the scrapes are of two different apiservers, since process_start_time_seconds differs; scrape one \
          instance twice at its own address, or use --from-cluster"
     )]
     DifferentApiservers,
+    /// The second scrape is the older one.
     #[error("the scrapes are swapped: the second is older than the first")]
     Swapped,
+    /// No time has passed between the scrapes.
     #[error("the scrapes are the same, or too close together; take them about a minute apart")]
     Same,
 }

@@ -5,7 +5,7 @@ use std::io::{self, BufRead, BufReader, Read};
 
 use super::sample::Sample;
 use super::scrape::Scrape;
-use crate::commands::advise::unpack::unpack;
+use crate::unpack::unpack;
 
 /// The limit of the text, compressed or not. It is read line by line, so this bounds time rather than memory.
 pub(super) const MAX_BYTES: u64 = 1 << 30;
@@ -17,23 +17,30 @@ const MAX_RESOURCES: usize = 100_000;
 /// The labels of a target are cut off after so many characters.
 const MAX_LABEL_CHARS: usize = 256;
 
+/// The reason why a text is no usable scrape.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::commands::advise) enum ScrapeError {
+pub enum ScrapeError {
+    /// The text cannot be read.
     #[error("cannot read it")]
     Read(#[source] io::Error),
+    /// The text exceeds the limit of bytes.
     #[error("it is larger than 1 GiB; remove the lines that contain _bucket")]
     TooLarge,
+    /// The text exceeds the limit of resources.
     #[error("it has more than {MAX_RESOURCES} resources")]
     TooManyResources,
+    /// The text has another format.
     #[error(
         "it is not a scrape of /metrics, plain or gzip; save one with `kubectl get --raw /metrics`, as a user who may \
          get that path"
     )]
     NoScrape,
+    /// The forecast needs this metric.
     #[error(
         "the metric {0} is missing; the scrape is incomplete or not of a kube-apiserver, or the metric is disabled"
     )]
     MissingMetric(&'static str),
+    /// The samples of several processes are mixed.
     #[error(
         "it has several processes that the labels instance and job do not tell apart; export each apiserver once, \
          with those labels"

@@ -10,7 +10,7 @@ use super::names::EVENTS;
 use super::setup::{Effect, Estimate, Setup};
 use super::weights::{ApiserverWeights, Weights};
 use super::work::Work;
-use crate::commands::advise::pollers;
+use crate::EVENTS_GUIDE;
 
 /// The range reaches this far to each side. Equal runs of the whole cluster have differed by 11 points.
 const MARGIN: f64 = 0.15;
@@ -26,9 +26,10 @@ const SHORT_SECONDS: f64 = 10.0;
 /// The resources whose deliveries have rows of their own.
 const LISTED_RESOURCES: usize = 5;
 
+/// The forecast from metrics. It serializes as the JSON of `weir advise`.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(in crate::commands::advise) struct Forecast {
+pub struct Forecast {
     /// The apiservers that were scraped twice. All figures are their sums.
     pub(super) apiservers: usize,
     pub(super) seconds: f64,
@@ -187,7 +188,7 @@ fn uncertainty_warnings(uncertain_share: f64, next_step: &NextStep) -> Vec<Strin
             uncertain_share * 100.0
         ));
     }
-    if next_step.guide == pollers::GUIDE {
+    if next_step.guide == EVENTS_GUIDE {
         warnings.push(
             "The metrics do not show who reads Events. weir serves job runners and other pollers, but not \
              kubectl. `weir advise AUDIT_LOG` tells them apart."
@@ -245,7 +246,7 @@ impl NextStep {
                 ("move kube-proxy".to_owned(), "docs/guides/kube-proxy.md")
             }
             (_, EVENTS) => {
-                ("route the job runners and other workloads that read events".to_owned(), pollers::GUIDE)
+                ("route the job runners and other workloads that read events".to_owned(), EVENTS_GUIDE)
             }
             _ => (format!("route the workloads that read {resource}"), "docs/guides/pods.md"),
         };

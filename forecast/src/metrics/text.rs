@@ -5,7 +5,7 @@ use weir_daemon::format::align;
 use super::forecast::{Forecast, Outcome, Verdict};
 
 /// The forecast for a person.
-pub(in crate::commands::advise) fn render(forecast: &Forecast) -> String {
+pub fn render(forecast: &Forecast) -> String {
     let Forecast { seconds, apiserver_cores, all_moved, kubelets_direct, next_step, .. } = forecast;
     let subject = match forecast.apiservers {
         1 => "1 apiserver was measured. It".to_owned(),

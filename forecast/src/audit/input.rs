@@ -10,7 +10,7 @@ use serde_json::Deserializer;
 
 use super::json::{Walk, without_prefix};
 use super::tally::Tally;
-use super::unpack::unpack;
+use crate::unpack::unpack;
 
 const BUFFER_BYTES: usize = 256 << 10;
 /// A longer line is parsed as a stream.
@@ -18,17 +18,22 @@ const MAX_LINE_BYTES: u64 = 1 << 20;
 /// The limit of one event in a stream. A larger one counts as unreadable.
 const MAX_EVENT_BYTES: usize = 64 << 20;
 
+/// The reason why a file or folder cannot be used as an audit log.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum InputError {
+pub enum InputError {
+    /// The file cannot be read.
     #[error("cannot read it")]
     Read(#[from] io::Error),
+    /// The file has another format.
     #[error(
         "found no audit event; expected JSON events with requestURI and verb, plain or gzip, as kube-apiserver writes \
          them with --audit-log-format=json; for scrapes of /metrics, use --metrics BEFORE AFTER"
     )]
     NoEvents,
+    /// The folder cannot be listed.
     #[error(transparent)]
     Folder(io::Error),
+    /// An argument names an empty folder.
     #[error("the folder has no files")]
     EmptyFolder,
 }
