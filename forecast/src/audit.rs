@@ -12,7 +12,7 @@ mod fleets;
 mod gke;
 mod input;
 mod json;
-pub(crate) mod pollers;
+mod pollers;
 mod progress;
 mod report;
 mod tally;

@@ -18,8 +18,3 @@ pub(super) const QUIET_LISTS_PER_SECOND: f64 = 2.0;
 pub(super) const LEFT_OF_WATCH: f64 = 0.25;
 /// weir's own time is at most this share of the time that it saves.
 pub(super) const WEIR_PER_SAVED: f64 = 1.0 / 3.0;
-
-/// A consistent list waits so long for a new Event, before weir compares the namespace.
-pub(super) const SECONDS_BEFORE_COMPARISON: f64 = 0.6;
-/// weir compares no larger namespace, and passes its lists through instead.
-pub(super) const MAX_COMPARED_EVENTS: f64 = 50_000.0;

@@ -4,11 +4,13 @@
 //! decodes each new Event of the namespace for itself. This work comes on top of the requests and deliveries that
 //! every resource has. Those are taken to pay for weir's probes, and do not count as saved.
 
+use weir_core::interest::MAX_COMPARED_EVENTS;
+use weir_reads::rules::{NEXT_EVENT_WAIT, SUSTAINED_READS};
+
 use super::counts::Counter;
 use super::event_costs as costs;
 use super::interval::Interval;
 use super::names::EVENTS;
-use crate::audit::pollers::READS_PER_MINUTE;
 
 /// The counts of Events over the interval.
 pub(super) struct EventReads {
@@ -47,8 +49,8 @@ impl EventReads {
 
     /// Whether the reads would start the mirror, or would have done so when the open watches began.
     pub(super) fn is_sustained(&self) -> bool {
-        let per_minute = self.requests() / (self.seconds / 60.0).max(1.0);
-        per_minute.max(self.open_watches) >= READS_PER_MINUTE as f64
+        let periods = self.seconds / SUSTAINED_READS.period.as_secs_f64();
+        (self.requests() / periods.max(1.0)).max(self.open_watches) >= SUSTAINED_READS.count as f64
     }
 
     pub(super) fn time(&self) -> f64 {
@@ -73,11 +75,11 @@ impl EventReads {
     /// random times.
     fn left_of_lists(&self) -> f64 {
         let lists = self.lists.max(1.0);
-        let left_if_quiet = match self.scanned_by_lists / lists > costs::MAX_COMPARED_EVENTS {
+        let left_if_quiet = match self.scanned_by_lists / lists > MAX_COMPARED_EVENTS as f64 {
             true => 1.0,
             false => (costs::QUIET_LISTS_PER_SECOND * self.seconds / lists).clamp(costs::LEFT_OF_LIST, 1.0),
         };
-        let quiet_share = (-self.writes / self.seconds * costs::SECONDS_BEFORE_COMPARISON).exp();
+        let quiet_share = (-self.writes / self.seconds * NEXT_EVENT_WAIT.as_secs_f64()).exp();
         quiet_share * left_if_quiet + (1.0 - quiet_share) * costs::LEFT_OF_LIST
     }
 }

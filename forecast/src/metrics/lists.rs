@@ -4,14 +4,11 @@
 //! Metrics show neither clients nor the size of each list, but only sums. So as many objects as the sums allow are
 //! taken to be in small consistent lists.
 
-use weir_reads::rules::MAX_DIRECT_OBJECTS;
+use weir_reads::rules::{MAX_DIRECT_OBJECTS, REPEATED_LISTS};
 
 use super::counts::Counter;
 use super::interval::Interval;
 use super::weights::ApiserverWeights;
-
-/// A single list starts no mirror.
-const LEAST_LISTS: f64 = 2.0;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct Lists {
@@ -37,7 +34,7 @@ impl DividedLists {
         let count = |counter| interval.counts.get(resource, counter);
         let requests = count(Counter::Lists);
         let objects = count(Counter::ListedFromCache).max(count(Counter::ListedFromStorage));
-        if requests < LEAST_LISTS {
+        if requests < REPEATED_LISTS.count as f64 {
             return Self { served: Lists::default(), proofs: 0.0, uncertain: Lists { requests, objects } };
         }
         let from_cache = count(Counter::CacheLists).max(count(Counter::StorageListsFromCache));

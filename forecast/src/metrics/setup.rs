@@ -3,6 +3,8 @@
 //! Metrics do not name clients. The control plane's part follows from the number of changes, and the
 //! kubelets' part from the watches that only they have.
 
+use weir_reads::rules::{BUSY_ADVANCES, DEFAULT_DIRECT_READS, MAX_EVENT_DELAY, PAUSE_PER_WATCH, SHARED_GETS};
+
 use super::counts::{Counter, Counts};
 use super::event_costs::WEIR_PER_SAVED;
 use super::events::EventReads;
@@ -15,16 +17,8 @@ use super::work::Work;
 /// The controller manager and the scheduler stay direct, and each may get a change. So do each apiserver's own
 /// informers.
 const CONTROLLERS: f64 = 2.0;
-/// The default of `--direct-reads`.
-const DIRECT_READS_PER_SECOND: f64 = 100.0;
-/// A mirror that changes so often may serve consistent gets, if it receives so many.
-const BUSY_CHANGES_PER_SECOND: f64 = 5.0;
-const SHARED_GETS_PER_SECOND: f64 = 80.0;
-/// A hub pauses so long for each of its watches, up to the default of `--max-event-delay`.
-const PAUSE_SECONDS_PER_WATCH: f64 = 225e-6;
-const MAX_PAUSE_SECONDS: f64 = 0.1;
 /// The interval of a forwarder's health checks in `haproxy.cfg`.
-const CHECK_SECONDS: f64 = 15.0;
+pub(super) const CHECK_SECONDS: f64 = 15.0;
 /// weir's time is taken to be at most so many times its estimate. The weights are those of a process that has its
 /// cores to itself, and in a whole cluster a delivery has cost 1.9 times its weight.
 const WEIR_MARGIN: f64 = 2.0;
@@ -142,7 +136,8 @@ impl<'a> Estimate<'a> {
         let opening_share = self.moved_share(work.resource, counts, Counter::Watches);
         effect.add(opening_share, &self.of_opening(work, direct_read_share));
         effect.add(self.moved_share(work.resource, counts, Counter::Lists), &self.of_lists(work));
-        if work.changes >= BUSY_CHANGES_PER_SECOND * seconds && work.gets >= SHARED_GETS_PER_SECOND * seconds
+        if work.changes >= BUSY_ADVANCES.per_second() * seconds
+            && work.gets >= SHARED_GETS.per_second() * seconds
         {
             effect.uncertain += watch_share * work.get_time(apiserver);
         }
@@ -193,7 +188,7 @@ impl<'a> Estimate<'a> {
     /// The events that reach a watch during one pause of its hub share a write.
     fn events_per_write(&self, work: &Work<'_>, deliveries: f64) -> f64 {
         let watches_per_hub = deliveries / work.changes.max(1.0) / self.processes();
-        let pause = (watches_per_hub * PAUSE_SECONDS_PER_WATCH).min(MAX_PAUSE_SECONDS);
+        let pause = (watches_per_hub * PAUSE_PER_WATCH.as_secs_f64()).min(MAX_EVENT_DELAY.as_secs_f64());
         let watches = self.interval.open.get(work.resource, Counter::Watches).max(1.0);
         let events_per_watch = (work.deliveries / watches).min(work.changes);
         (events_per_watch / self.interval.seconds * pause).max(1.0)
@@ -201,7 +196,7 @@ impl<'a> Estimate<'a> {
 
     /// A streaming list of one object takes its first state from a direct read, while the budget for those lasts.
     fn direct_read_share(&self) -> f64 {
-        let budget = DIRECT_READS_PER_SECOND * self.processes() * self.interval.seconds;
+        let budget = f64::from(DEFAULT_DIRECT_READS) * self.processes() * self.interval.seconds;
         let wanted: f64 = self.work.iter().map(|work| work.named_streaming_lists).sum();
         (budget / wanted.max(1.0)).min(1.0)
     }

@@ -15,6 +15,7 @@ use super::forecast::{Forecast, Range, Verdict};
 use super::interval::{Interval, IntervalError};
 use super::lists::{DividedLists, Lists};
 use super::scrape::Scrape;
+use super::setup::CHECK_SECONDS;
 use super::weights::Weights;
 use super::{event_costs, text};
 use crate::saved_text::windows_forms;
@@ -135,6 +136,12 @@ apiserver_watch_list_duration_seconds_count{resource="configmaps"} 1000
     // The watches take 1 s, and their direct reads would take 0.5 s. All of them are those of kubelets.
     assert_eq!(forecast.all_moved.saving.high, Range::around((0.5 - 0.025) / 1.25).high);
     assert_eq!(forecast.kubelets_direct.saving.high, Range::around(0.0).high);
+}
+
+#[test]
+fn the_interval_of_health_checks_is_the_forwarders() {
+    let config = include_str!("../../../deploy/chart/files/haproxy.cfg");
+    assert!(config.contains(&format!(" check inter {CHECK_SECONDS}s ")));
 }
 
 /// Lists of one pod's Events among 10,000, and new Events.
