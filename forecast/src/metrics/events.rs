@@ -5,7 +5,7 @@
 //! every resource has. Those are taken to pay for weir's probes, and do not count as saved.
 
 use weir_core::interest::MAX_COMPARED_EVENTS;
-use weir_reads::rules::{NEXT_EVENT_WAIT, SUSTAINED_READS};
+use weir_reads::rules::{MAX_DIRECT_OBJECTS, NEXT_EVENT_WAIT, SUSTAINED_READS};
 
 use super::counts::Counter;
 use super::event_costs as costs;
@@ -75,7 +75,12 @@ impl EventReads {
     /// random times.
     fn left_of_lists(&self) -> f64 {
         let lists = self.lists.max(1.0);
-        let left_if_quiet = match self.scanned_by_lists / lists > MAX_COMPARED_EVENTS as f64 {
+        let in_namespace = self.scanned_by_lists / lists;
+        // The lists of a small namespace are direct reads.
+        if in_namespace <= MAX_DIRECT_OBJECTS as f64 {
+            return 1.0;
+        }
+        let left_if_quiet = match in_namespace > MAX_COMPARED_EVENTS as f64 {
             true => 1.0,
             false => (costs::QUIET_LISTS_PER_SECOND * self.seconds / lists).clamp(costs::LEFT_OF_LIST, 1.0),
         };

@@ -172,6 +172,16 @@ fn lists_of_events_are_saved_only_if_they_start_a_mirror_and_share_proofs() {
 }
 
 #[test]
+fn lists_of_a_namespace_with_few_events_are_not_saved() {
+    let low = |events: u32| {
+        let samples = polled_events(5_000, 125).replace("5000e4", &(5_000 * events).to_string());
+        forecast(13, &samples).kubelets_direct.saving.low
+    };
+    assert_eq!(low(200), 0.0);
+    assert!(low(201) > 0.0);
+}
+
+#[test]
 fn watches_of_events_cost_their_start_and_each_new_event() {
     let watches = r#"apiserver_longrunning_requests{resource="events",verb="WATCH"} 200
 apiserver_resource_objects{resource="events"} 2000
