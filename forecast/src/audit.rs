@@ -2,7 +2,7 @@
 //!
 //! 1. `files`, `input` and `json` find the audit events in each log, whatever store has exported it.
 //! 2. `event` parses a read as the proxy would, and `tally` counts the reads by user and outcome.
-//! 3. `fleets` and `pollers` find the reads that would share a proof.
+//! 3. `mirrors`, `fleets` and `pollers` replay the reads through weir's rules, in the order of their `timeline`.
 //! 4. `report` adds up the outcomes, and `clients` tells how to route each user.
 
 mod clients;
@@ -12,6 +12,7 @@ mod fleets;
 mod gke;
 mod input;
 mod json;
+mod mirrors;
 mod pollers;
 mod progress;
 mod report;
@@ -19,6 +20,7 @@ mod tally;
 #[cfg(test)]
 mod tests;
 mod text;
+mod timeline;
 
 pub use self::files::{LogError, report};
 pub use self::input::InputError;

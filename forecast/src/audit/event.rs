@@ -3,6 +3,8 @@
 use http::Request;
 use weir_core::GroupResource;
 use weir_core::policy::MirrorPolicy;
+use weir_core::query::Query;
+use weir_core::request_info::RequestInfo;
 use weir_reads::pass::{Pass, PassReason};
 use weir_reads::request::{ReadRequest, Target};
 use weir_reads::rules::MAX_DIRECT_OBJECTS;
@@ -18,6 +20,8 @@ pub(super) struct Event {
     pub(super) uri: String,
     pub(super) verb: String,
     pub(super) stage: String,
+    /// The time of that stage.
+    pub(super) stage_time: String,
     pub(super) user: String,
     /// The user's `extra` as JSON, which names the credential and its pod.
     pub(super) user_extra: String,
@@ -47,22 +51,23 @@ pub(super) struct Forecast {
     pub(super) outcome_if_shared: Outcome,
 }
 
-impl Forecast {
-    /// Whether it is a list or watch of Events that a mirror could serve.
-    pub(super) fn is_event_read(&self) -> bool {
-        self.outcome_if_shared == Outcome::Mirror
-            && self.resource.as_ref().is_some_and(GroupResource::is_events)
-    }
-}
-
 impl Event {
     pub(super) fn has_request(&self) -> bool {
         !self.uri.is_empty() && !self.verb.is_empty()
     }
 
-    /// The request's path without its query.
-    pub(super) fn path(&self) -> &str {
-        self.uri.split('?').next().unwrap_or_default()
+    /// The read as the proxy parses it.
+    pub(super) fn read(&self) -> Option<ReadRequest> {
+        let (parts, ()) = Request::get(self.uri.as_str()).body(()).ok()?.into_parts();
+        ReadRequest::parse(&parts, false).ok()
+    }
+
+    /// The namespace, if the request has created or changed an Event.
+    pub(super) fn namespace_of_written_event(&self) -> Option<String> {
+        let is_write = matches!(self.verb.as_str(), "create" | "update" | "patch") && self.code < 300;
+        let path = self.uri.split('?').next().filter(|path| is_write && path.contains("/events"))?;
+        let info = RequestInfo::parse("POST", path, &Query::parse("")).ok()?;
+        info.group_version_resource().is_events().then_some(info.namespace)
     }
 
     /// `None` unless the request is a get, list or watch of objects.
@@ -127,7 +132,7 @@ fn route(read: &ReadRequest, resource: &GroupResource, reason: Option<PassReason
     }
 }
 
-fn is_consistent(read: &ReadRequest) -> bool {
+pub(super) fn is_consistent(read: &ReadRequest) -> bool {
     ["resourceVersion", "continue"].into_iter().all(|name| read.query.get(name).is_none_or(str::is_empty))
 }
 

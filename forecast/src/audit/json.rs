@@ -24,6 +24,8 @@ enum Key {
     Id,
     #[serde(alias = "RequestReceivedTime")]
     RequestReceivedTimestamp,
+    #[serde(alias = "StageReceivedTime")]
+    StageTimestamp,
     #[serde(rename = "requestURI", alias = "RequestUri")]
     Uri,
     #[serde(alias = "Verb")]
@@ -194,6 +196,7 @@ impl<'de> Visitor<'de> for Walk<'_> {
             match key {
                 Key::Id => event.id = field(&mut map)?,
                 Key::RequestReceivedTimestamp => event.received = field(&mut map)?,
+                Key::StageTimestamp => event.stage_time = field(&mut map)?,
                 Key::Uri => event.uri = map.next_value()?,
                 Key::Verb => event.verb = map.next_value()?,
                 Key::Stage => event.stage = map.next_value()?,

@@ -1,49 +1,174 @@
-//! Finds the reads of Events that a mirror would serve.
+//! Replays the lists of Events through weir's rules for [`Fleets`] and [`Pollers`], whose consistent lists a mirror serves.
 //!
-//! Only sustained demand starts the mirror of Events, and only a poller's consistent list waits for a proof. Both
-//! rules go by the times of the reads, so the reads are kept until all logs are read.
+//! The rules need three facts that a log does not state:
+//!
+//! * A namespace's size follows from the rate at which its Events are created. If the log has no such creation in any
+//!   namespace, all are taken to be large.
+//! * A wait for a proof lasts until the next write of an Event, and at most [`NEXT_EVENT_WAIT`].
+//! * A client whose list has ended before its next one is taken to send one after another, so they share no wait.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
-/// So many lists or watches of Events within a minute start their mirror.
-pub(crate) const READS_PER_MINUTE: usize = 10;
-/// A poller is a user who has listed the Events of one namespace so many times within [`POLL_MILLISECONDS`].
-const POLLS: usize = 3;
-const POLL_MILLISECONDS: u64 = 10_000;
-/// 1,000,000 × 40 bytes = 40 MB. Further reads start no mirror, and their consistent lists count as passed.
-pub(super) const MAX_READS: usize = 1_000_000;
+use tokio::time::Instant;
+use weir_core::fnv1a64;
+use weir_reads::request::ReadRequest;
+use weir_reads::rules::{Fleets, MAX_DIRECT_OBJECTS, NEXT_EVENT_WAIT, Pollers, Reader};
 
-/// A list or watch of Events. Its request, row and lister are hashes.
+use super::event::{Event, is_consistent};
+use super::timeline::{Timeline, parse_time};
+
+/// The default of kube-apiserver's `--event-ttl`.
+const EVENT_TTL: Duration = Duration::from_secs(60 * 60);
+
+/// A list of Events. Its row, reader and namespace are hashes.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct EventRead {
-    /// The time of the request, in milliseconds since 1970.
-    pub(super) received: i64,
-    /// Equal for the two stages of a watch.
-    pub(super) request: u64,
-    pub(super) row: u64,
-    /// The user and the namespace. `None` for a watch.
-    pub(super) lister: Option<u64>,
+pub(super) struct EventList {
+    row: u64,
+    reader: Reader,
+    /// The namespace of a list of all namespaces is the empty one.
+    namespace: u64,
+    kind: ListKind,
+    completed: Option<Instant>,
 }
 
-/// Whether the reads would start the mirror of Events.
-pub(super) fn is_sustained(reads: &[EventRead]) -> bool {
-    let mut requests: Vec<_> = reads.iter().map(|read| (read.received, read.request)).collect();
-    requests.sort_unstable();
-    requests.dedup();
-    requests.windows(READS_PER_MINUTE).any(|run| run[READS_PER_MINUTE - 1].0.abs_diff(run[0].0) <= 60_000)
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ListKind {
+    /// A consistent list, which reads its whole namespace from etcd.
+    Consistent,
+    /// A consistent list of one Event.
+    ByName,
+    NotOlderThan,
 }
 
-/// By row, the number of lists that a poller has sent.
-pub(super) fn count_by_row(reads: &[EventRead]) -> HashMap<u64, u64> {
-    let mut lists: Vec<_> = reads.iter().filter(|read| read.lister.is_some()).collect();
-    lists.sort_by_key(|list| (list.lister, list.received));
-    let mut counts = HashMap::new();
-    for run in lists.windows(POLLS) {
-        let first = run[0];
-        let last = run[POLLS - 1];
-        if first.lister == last.lister && last.received.abs_diff(first.received) <= POLL_MILLISECONDS {
-            *counts.entry(last.row).or_default() += 1;
+/// A list's wait for a proof.
+struct Wait<'a> {
+    list: &'a EventList,
+    started: Instant,
+    length: Duration,
+}
+
+/// The lists and writes of Events.
+#[derive(Debug, Default)]
+pub(super) struct EventTraffic {
+    pub(super) lists: Timeline<EventList>,
+    writes: Timeline<()>,
+    /// The creations among `writes`, by the hash of their namespace. The empty namespace has them all.
+    created: HashMap<u64, u64>,
+}
+
+impl EventList {
+    /// `None` if the rules ignore such a list.
+    pub(super) fn new(event: &Event, read: &ReadRequest, row: u64, reader: Reader) -> Option<Self> {
+        let option = |name| read.query.get(name).unwrap_or_default();
+        let kind = if is_consistent(read) {
+            let is_by_name = !read.info.namespace.is_empty() && !read.info.name.is_empty();
+            if is_by_name { ListKind::ByName } else { ListKind::Consistent }
+        } else if matches!(option("resourceVersion"), "" | "0") || option("resourceVersionMatch") == "Exact" {
+            return None;
+        } else {
+            ListKind::NotOlderThan
+        };
+        let namespace = fnv1a64(read.info.namespace.as_bytes());
+        Some(Self { row, reader, namespace, kind, completed: parse_time(&event.stage_time) })
+    }
+
+    /// The user and the namespace, by which weir tells pollers apart.
+    fn poller(&self) -> u64 {
+        self.reader.group ^ self.namespace
+    }
+}
+
+impl Wait<'_> {
+    /// Whether a list that arrives at `now` would find this wait under way.
+    fn is_shared_by(&self, next: &EventList, now: Instant) -> bool {
+        let is_concurrent =
+            next.reader.member != self.list.reader.member || self.list.completed.is_some_and(|end| now < end);
+        is_concurrent && now < self.started + self.length
+    }
+}
+
+impl EventTraffic {
+    /// Records a write of an Event in this namespace. Both API groups write to one collection in etcd.
+    pub(super) fn add_write(&mut self, event: &Event, namespace: &str) {
+        if self.writes.add(0, &event.received, ()) && event.verb == "create" {
+            for namespace in [namespace, ""] {
+                *self.created.entry(fnv1a64(namespace.as_bytes())).or_default() += 1;
+            }
         }
     }
-    counts
+
+    /// By row, the number of consistent lists that would wait for a proof.
+    pub(super) fn count_by_row(&self) -> HashMap<u64, u64> {
+        let mut writes: Vec<_> = self.writes.times().collect();
+        writes.sort_unstable();
+        let span = self.span();
+        let mut counts = HashMap::new();
+        for (_, lists) in self.lists.by_resource() {
+            let mut fleets = Fleets::default();
+            let mut replay =
+                PollerReplay { pollers: Pollers::default(), waits: HashMap::new(), writes: &writes };
+            for (now, list) in lists {
+                if list.kind == ListKind::NotOlderThan {
+                    replay.record_poll(list, now);
+                } else if fleets.record(list.reader, now)
+                    || self.is_large(list, span) && replay.record(list, now)
+                {
+                    *counts.entry(list.row).or_default() += 1;
+                }
+            }
+        }
+        counts
+    }
+
+    /// The time from the first list or write to the last.
+    fn span(&self) -> Duration {
+        let times = || self.lists.times().chain(self.writes.times());
+        times().max().zip(times().min()).map_or(Duration::ZERO, |(last, first)| last - first)
+    }
+
+    /// Whether a list reads too many Events for a direct read.
+    fn is_large(&self, list: &EventList, span: Duration) -> bool {
+        let created = self.created.get(&list.namespace).copied().unwrap_or_default();
+        let stored = created as f64 * EVENT_TTL.div_duration_f64(span);
+        list.kind != ListKind::ByName && (self.created.is_empty() || stored > MAX_DIRECT_OBJECTS as f64)
+    }
+}
+
+/// The pollers of one mirror.
+struct PollerReplay<'a> {
+    pollers: Pollers,
+    /// The latest wait of each poller, which ends only once its next list tells whether it was shared.
+    waits: HashMap<u64, Wait<'a>>,
+    /// The times of the writes of Events, oldest first.
+    writes: &'a [Instant],
+}
+
+impl<'a> PollerReplay<'a> {
+    /// Returns whether a consistent list waits for a proof.
+    fn record(&mut self, list: &'a EventList, now: Instant) -> bool {
+        let poller = list.poller();
+        if self.waits.get(&poller).is_some_and(|wait| !wait.is_shared_by(list, now)) {
+            self.end_wait(poller);
+        }
+        if !self.pollers.record(poller, now) {
+            return false;
+        }
+        self.end_wait(poller);
+        let next_write = self.writes.get(self.writes.partition_point(|write| *write <= now));
+        let length = next_write.map_or(NEXT_EVENT_WAIT, |write| NEXT_EVENT_WAIT.min(*write - now));
+        self.waits.insert(poller, Wait { list, started: now, length });
+        true
+    }
+
+    fn record_poll(&mut self, list: &EventList, now: Instant) {
+        self.end_wait(list.poller());
+        self.pollers.record_poll(list.poller(), now);
+    }
+
+    fn end_wait(&mut self, poller: u64) {
+        if let Some(wait) = self.waits.remove(&poller) {
+            self.pollers.end_wait(poller, wait.length);
+        }
+    }
 }

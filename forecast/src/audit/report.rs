@@ -9,24 +9,16 @@ use weir_core::built_in::mirrored_on_demand;
 use weir_daemon::escape;
 use weir_daemon::format::first_of;
 use weir_reads::pass::PassReason;
+use weir_reads::rules::{
+    FLEET_MEMBERS, MAX_DIRECT_OBJECTS, POLLS, REPEATED_LISTS, SUSTAINED_READS, Threshold,
+};
 use weir_routing::install::is_label;
 
 use super::event::{Outcome, VERBS};
-use super::fleets::MAX_LISTS;
-use super::pollers::MAX_READS;
-use super::tally::{KUBELETS, MAX_REMEMBERED, MAX_ROWS, OTHERS, Row, Tally};
+use super::mirrors::Started;
+use super::tally::{KUBELETS, MAX_REMEMBERED, MAX_ROWS, OTHERS, Tally};
+use super::timeline::MAX_ENTRIES;
 use crate::EVENTS_GUIDE;
-
-const ASSUMPTIONS: [&str; 8] = [
-    "Audit events have no Accept header. Clients are taken to ask for JSON or protobuf, not Tables or YAML.",
-    "They have no sizes either. Every read counts as one, although a large list costs far more than a get.",
-    "Every client uses weir, and each resource that is watched, or listed twice, has a loaded mirror.",
-    "Gets without a resourceVersion are passed through. In a large cluster a busy mirror serves many of them.",
-    "Consistent lists with a namespace, a selector or a low limit are passed through, unless a fleet sends them: 32 clients of one user within 30 s.",
-    "Ten lists or watches of Events within a minute start their mirror. Their consistent lists are served only to pollers: three lists of a namespace in 10 s.",
-    "Groups that are not built in hold custom resources, except the metrics APIs.",
-    "The audit policy records all reads. Those that it omits are missing from every share.",
-];
 
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -93,7 +85,7 @@ pub struct Report {
     /// Entries for the chart's `preload`. They are not among the values, because Secrets need a decision.
     pub(super) optional_preload: BTreeSet<String>,
     pub(super) warnings: Vec<String>,
-    pub(super) assumptions: Vec<&'static str>,
+    pub(super) assumptions: Vec<String>,
 }
 
 impl Counts {
@@ -111,19 +103,18 @@ impl Counts {
 impl Report {
     pub(super) fn new(tally: &Tally, first_unreadable: Option<String>) -> Self {
         let rows = tally.rows_with_shared_proofs();
-        let mut mirrored = mirrored(&rows);
-        mirrored.retain(|resource| !resource.is_events());
-        let mirrors_events = tally.has_demand_for_events();
-        let has_mirror = |resource: &GroupResource| {
-            if resource.is_events() { mirrors_events } else { mirrored.contains(resource) }
-        };
+        let started = tally.started_mirrors();
+        let has_mirror = |resource: &GroupResource| started.resources.contains(&tally.key_of(resource));
+        let served = rows.iter().filter(|(row, _)| row.forecast.outcome == Outcome::Mirror);
+        let served = served.filter_map(|(row, _)| row.forecast.resource.clone());
+        let mirrored = served.filter(|resource| has_mirror(resource) && !resource.is_events()).collect();
         let mut report = Self {
             events: tally.events,
             unreadable: tally.unreadable,
             first_unreadable,
             values: values(&mirrored),
-            warnings: warnings(tally),
-            assumptions: ASSUMPTIONS.to_vec(),
+            warnings: warnings(tally, &started),
+            assumptions: assumptions(),
             ..Self::default()
         };
         let mut users: BTreeMap<&str, Counts> = BTreeMap::new();
@@ -197,25 +188,6 @@ impl NextStep {
     }
 }
 
-/// The resources that get a mirror on demand: by a watch, or by a second list.
-fn mirrored(rows: &[(Row, u64)]) -> BTreeSet<GroupResource> {
-    let mut lists: BTreeMap<&GroupResource, u64> = BTreeMap::new();
-    let mut mirrored = BTreeSet::new();
-    for (row, reads) in rows {
-        let (Outcome::Mirror, Some(resource)) = (row.forecast.outcome, &row.forecast.resource) else {
-            continue;
-        };
-        let listed = lists.entry(resource).or_default();
-        if row.forecast.verb == "list" {
-            *listed += reads;
-        }
-        if row.forecast.verb == "watch" || *listed > 1 {
-            mirrored.insert(resource.clone());
-        }
-    }
-    mirrored
-}
-
 /// Leaves out names that no resource can have, so the others need no quotes in YAML.
 fn values(mirrored: &BTreeSet<GroupResource>) -> Values {
     let defaults: BTreeSet<GroupResource> = mirrored_on_demand().collect();
@@ -231,7 +203,36 @@ fn values(mirrored: &BTreeSet<GroupResource>) -> Values {
     Values { on_demand }
 }
 
-fn warnings(tally: &Tally) -> Vec<String> {
+fn assumptions() -> Vec<String> {
+    let within = |Threshold { count, period }, what| format!("{count} {what} within {} s", period.as_secs());
+    vec![
+        "Audit events have no Accept header. Clients are taken to ask for JSON or protobuf, not Tables or YAML.".to_owned(),
+        "They have no sizes either. Every read counts as one, although a large list costs far more than a get.".to_owned(),
+        format!(
+            "Every client uses weir. A mirror is loaded during the whole log if any reads would start it, such as a watch \
+             or {}.",
+            within(REPEATED_LISTS, "lists")
+        ),
+        "Gets without a resourceVersion are passed through. In a large cluster a busy mirror serves many of them.".to_owned(),
+        format!(
+            "Consistent lists with a namespace, a selector or a low limit are passed through, unless a fleet sends them: {}.",
+            within(FLEET_MEMBERS, "clients of one user")
+        ),
+        format!(
+            "{} start their mirror. Their consistent lists are served to fleets, and to pollers: {}.",
+            within(SUSTAINED_READS, "lists or watches of Events"),
+            within(POLLS, "lists of a namespace")
+        ),
+        format!(
+            "The logged writes of Events tell whether a namespace has over {MAX_DIRECT_OBJECTS} Events, and how long a poller \
+             would wait. After a long wait that no other list shares, its next lists are passed through."
+        ),
+        "Groups that are not built in hold custom resources, except the metrics APIs.".to_owned(),
+        "The audit policy records all reads. Those that it omits are missing from every share.".to_owned(),
+    ]
+}
+
+fn warnings(tally: &Tally, started: &Started) -> Vec<String> {
     if tally.rows().next().is_none() {
         let remedy = "The audit policy must record get, list and watch at the stage ResponseComplete.";
         return vec![format!("The log has no reads. {remedy}")];
@@ -246,18 +247,25 @@ fn warnings(tally: &Tally) -> Vec<String> {
         let limit = format!("more than {MAX_ROWS} combinations of user, verb and resource");
         warnings.push(format!("The log has {limit}. The further ones count only in the totals."));
     }
-    if tally.unplaced_lists > 0 {
+    if tally.small_lists.unplaced > 0 {
         warnings.push(format!(
             "Small consistent lists that count as passed because they have no time, or are beyond the first \
-             {MAX_LISTS}: {}.",
-            tally.unplaced_lists
+             {MAX_ENTRIES}: {}.",
+            tally.small_lists.unplaced
         ));
     }
-    if tally.unplaced_event_reads > 0 {
+    if tally.event_traffic.lists.unplaced > 0 {
         warnings.push(format!(
-            "Reads of Events that may count as passed because they have no time, or are beyond the first \
-             {MAX_READS}: {}.",
-            tally.unplaced_event_reads
+            "Lists of Events that may count as passed because they have no time, or are beyond the first \
+             {MAX_ENTRIES}: {}.",
+            tally.event_traffic.lists.unplaced
+        ));
+    }
+    if started.unknown > 0 {
+        warnings.push(format!(
+            "Resources that may lack a mirror only because their reads have no time, or are beyond the first \
+             {MAX_ENTRIES}: {}.",
+            started.unknown
         ));
     }
     if tally.repeated > 0 {

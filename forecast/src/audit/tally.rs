@@ -3,13 +3,15 @@
 use std::collections::{HashMap, HashSet};
 use std::hash::BuildHasher;
 
-use jiff::Timestamp;
-use weir_reads::rules::Reader;
+use weir_core::GroupResource;
+use weir_reads::rules::{Demand, KUBELET_PREFIX, Reader};
 
 use super::clients::Accounts;
-use super::event::{Event, Forecast};
-use super::fleets::{self, MAX_LISTS, SmallList};
-use super::pollers::{self, EventRead, MAX_READS};
+use super::event::{Event, Forecast, Outcome};
+use super::fleets::{self, SmallList};
+use super::mirrors::{DemandingRead, Mirrors, Started};
+use super::pollers::{EventList, EventTraffic};
+use super::timeline::Timeline;
 
 /// The one user as which all kubelets are counted.
 pub(super) const KUBELETS: &str = "system:node:*";
@@ -46,12 +48,9 @@ pub(super) struct Tally {
     pub(super) repeated: u64,
     pub(super) has_gke_events: bool,
     pub(super) accounts: Accounts,
-    /// The small consistent lists that have no time, or are beyond [`MAX_LISTS`]. They count as passed.
-    pub(super) unplaced_lists: u64,
-    /// The lists and watches of Events that have no time, or are beyond [`MAX_READS`].
-    pub(super) unplaced_event_reads: u64,
-    small_lists: Vec<SmallList>,
-    event_reads: Vec<EventRead>,
+    pub(super) small_lists: Timeline<SmallList>,
+    pub(super) event_traffic: EventTraffic,
+    mirrors: Mirrors,
     seen: HashSet<u64>,
     rows: HashMap<Row, Stages>,
 }
@@ -69,17 +68,19 @@ impl Tally {
         if event.stage == "RequestReceived" {
             return;
         }
+        if let Some(namespace) = event.namespace_of_written_event() {
+            self.event_traffic.add_write(event, &namespace);
+        }
         let Some(forecast) = event.forecast() else { return };
-        let user = if event.user.starts_with("system:node:") { KUBELETS } else { event.user.as_str() };
+        let user = if event.user.starts_with(KUBELET_PREFIX) { KUBELETS } else { event.user.as_str() };
         let mut row = Row { user: user.chars().take(MAX_USER_CHARACTERS).collect(), forecast };
         if self.rows.len() >= MAX_ROWS && !self.rows.contains_key(&row) {
             row.user = OTHERS.to_owned();
             row.forecast.resource = None;
         }
-        if row.forecast.is_event_read() {
-            self.add_event_read(event, &row);
-        } else if row.forecast.outcome != row.forecast.outcome_if_shared && row.forecast.resource.is_some() {
-            self.add_small_list(event, &row);
+        if let Some(resource) = &row.forecast.resource {
+            self.keep_demand(event, &row.forecast, resource);
+            self.keep_list(event, &row, resource);
         }
         let stages = self.rows.entry(row).or_default();
         if event.stage == "ResponseStarted" {
@@ -89,41 +90,55 @@ impl Tally {
         }
     }
 
-    fn add_small_list(&mut self, event: &Event, row: &Row) {
-        let received = event.received.parse::<Timestamp>().ok();
-        let Some(received) = received.filter(|_| self.small_lists.len() < MAX_LISTS) else {
-            self.unplaced_lists += 1;
+    /// Keeps a read that counts towards starting its mirror.
+    fn keep_demand(&mut self, event: &Event, forecast: &Forecast, resource: &GroupResource) {
+        let key = self.key_of(resource);
+        if forecast.outcome_if_shared != Outcome::Mirror || !self.mirrors.is_undecided(key) {
             return;
-        };
-        let hasher = self.rows.hasher();
-        // weir tells members apart by their credential and address.
-        let member = hasher.hash_one((&event.user, &event.user_extra, &event.source_ips));
-        self.small_lists.push(SmallList {
-            row: hasher.hash_one(row),
-            resource: hasher.hash_one(&row.forecast.resource),
-            reader: Reader { group: hasher.hash_one(&row.user), member },
-            received: received.as_millisecond(),
+        }
+        let demand = event.read().and_then(|read| match forecast.verb {
+            _ if resource.is_events() => Some(Demand::Sustained),
+            // The URI that is rebuilt from an entry of GKE has the form of a watch.
+            "list" if event.is_from_gke => Some(Demand::of_list(&read)),
+            _ => Demand::of(&read),
         });
+        let Some(demand) = demand else { return };
+        let watch = (forecast.verb == "watch")
+            .then(|| self.rows.hasher().hash_one((&event.id, &event.user, &event.uri)));
+        let client = self.client_of(event);
+        self.mirrors.add(key, &event.received, DemandingRead { demand, client, watch });
     }
 
-    fn add_event_read(&mut self, event: &Event, row: &Row) {
-        let received = event.received.parse::<Timestamp>().ok();
-        let Some(received) = received.filter(|_| self.event_reads.len() < MAX_READS) else {
-            self.unplaced_event_reads += 1;
+    /// Keeps a list that may share a proof, or that shows its user to be a poller.
+    fn keep_list(&mut self, event: &Event, row: &Row, resource: &GroupResource) {
+        let Forecast { verb, outcome, outcome_if_shared, .. } = row.forecast;
+        let is_event_list = resource.is_events() && verb == "list" && outcome_if_shared == Outcome::Mirror;
+        if !is_event_list && outcome == outcome_if_shared {
             return;
-        };
-        let hasher = self.rows.hasher();
-        self.event_reads.push(EventRead {
-            received: received.as_millisecond(),
-            request: hasher.hash_one((&event.id, &event.user, &event.uri)),
-            row: hasher.hash_one(row),
-            lister: (row.forecast.verb == "list").then(|| hasher.hash_one((&event.user, event.path()))),
-        });
+        }
+        let key = self.key_of(resource);
+        let reader = Reader { group: self.rows.hasher().hash_one(&row.user), member: self.client_of(event) };
+        let row = self.rows.hasher().hash_one(row);
+        if !is_event_list {
+            self.small_lists.add(key, &event.received, SmallList { row, reader });
+        } else if let Some(list) = event.read().and_then(|read| EventList::new(event, &read, row, reader)) {
+            self.event_traffic.lists.add(key, &event.received, list);
+        }
     }
 
-    /// Whether the lists and watches of Events would start their mirror.
-    pub(super) fn has_demand_for_events(&self) -> bool {
-        pollers::is_sustained(&self.event_reads)
+    /// weir tells clients apart by their credential and address.
+    fn client_of(&self, event: &Event) -> u64 {
+        self.rows.hasher().hash_one((&event.user, &event.user_extra, &event.source_ips))
+    }
+
+    /// The hash that stands for a resource in a replay.
+    pub(super) fn key_of(&self, resource: &GroupResource) -> u64 {
+        self.rows.hasher().hash_one(resource)
+    }
+
+    /// The mirrors that the reads would start.
+    pub(super) fn started_mirrors(&self) -> Started {
+        self.mirrors.replay()
     }
 
     /// Returns false for a copy of an earlier event.
@@ -140,7 +155,7 @@ impl Tally {
     /// Like [`Self::rows`], but the lists of fleets and pollers are in rows of their own, with their outcome.
     pub(super) fn rows_with_shared_proofs(&self) -> Vec<(Row, u64)> {
         let mut counts = fleets::count_by_row(&self.small_lists);
-        counts.extend(pollers::count_by_row(&self.event_reads));
+        counts.extend(self.event_traffic.count_by_row());
         let mut rows = Vec::new();
         for (row, reads) in self.rows() {
             let shared = counts.get(&self.rows.hasher().hash_one(row)).map_or(0, |count| reads.min(*count));

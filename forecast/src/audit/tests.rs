@@ -273,27 +273,111 @@ fn numbered(event: Value, number: i64, pause_seconds: i64) -> Value {
     with(event, "requestReceivedTimestamp", json!(received.to_string()))
 }
 
-#[test]
-fn events_are_served_on_sustained_demand_and_consistent_lists_only_to_pollers() {
-    let served = |count: i64, pause_seconds: i64, request: &dyn Fn(i64) -> Value| {
-        let events: Vec<Value> =
-            (0..count).rev().map(|number| numbered(request(number), number, pause_seconds)).collect();
-        report_of(&events).event_reads.served
-    };
-    let consistent = |_| event(SHOP, "list", &format!("{JOB_EVENTS}?fieldSelector=involvedObject.name%3Da"));
-    assert_eq!(served(20, 3, &consistent), 18, "the first two lists are no polling yet");
-    assert_eq!(served(9, 3, &consistent), 0, "too few for a mirror");
-    assert_eq!(served(20, 6, &consistent), 0, "too slow for a poller");
-    assert_eq!(served(20, 1, &|number| event(&format!("person-{number}"), "list", JOB_EVENTS)), 0);
-    let backup = |number| event(SHOP, "list", &format!("/api/v1/namespaces/n{number}/events"));
-    assert_eq!(served(20, 1, &backup), 0);
+/// The number of these requests that mirrors would serve. The order of the lines is not that of the requests.
+fn served(count: i64, pause_seconds: i64, request: impl Fn(i64) -> Value) -> u64 {
+    let events: Vec<Value> =
+        (0..count).rev().map(|number| numbered(request(number), number, pause_seconds)).collect();
+    report_of(&events).total.served
+}
 
+#[test]
+fn rare_lists_and_a_backup_start_no_mirror() {
+    let whole = |_| event(SHOP, "list", PODS);
+    assert_eq!([served(5, 60, whole), served(5, 61, whole)], [5, 0]);
+    let in_namespace = |number| event(SHOP, "list", &format!("/api/v1/namespaces/n{number}/pods"));
+    let mut backup: Vec<Value> = (0..20).map(|number| numbered(in_namespace(number), number, 1)).collect();
+    backup.push(event(SHOP, "get", "/api/v1/namespaces/shop/pods/a?resourceVersion=0"));
+    assert_eq!(report_of(&backup).total.served, 0);
+    backup.push(numbered(in_namespace(0), 20, 1));
+    assert_eq!(report_of(&backup).total.served, 1, "a second round is a poller's");
+}
+
+#[test]
+fn lists_without_a_time_start_no_mirror_and_cause_a_warning() {
+    let list = event(SHOP, "list", PODS);
+    let is_warned = |report: &Report| report.warnings.iter().any(|line| line.contains("may lack a mirror"));
+    let report = report_of(&[list.clone(), list.clone()]);
+    assert_eq!((report.total.served, is_warned(&report)), (0, true));
+    let report = report_of(&[list, watch(SHOP, PODS)]);
+    assert_eq!((report.total.served, is_warned(&report)), (2, false));
+}
+
+#[test]
+fn each_api_group_of_events_needs_sustained_demand() {
     let query = "?resourceVersion=7&resourceVersionMatch=NotOlderThan";
     let not_older = |_| event(SHOP, "list", &format!("{JOB_EVENTS}{query}"));
-    assert_eq!([served(20, 6, &not_older), served(20, 7, &not_older)], [20, 0]);
+    assert_eq!([served(20, 6, not_older), served(20, 7, not_older), served(9, 1, not_older)], [20, 0, 0]);
     let either_group =
         |number: i64| watch(SHOP, if number % 2 == 0 { JOB_EVENTS } else { "/apis/events.k8s.io/v1/events" });
-    assert_eq!(served(10, 1, &either_group), 10);
+    assert_eq!([served(10, 1, either_group), served(20, 1, either_group)], [0, 20]);
+}
+
+/// A request that is received so many milliseconds after 1970, and takes 50 ms.
+fn at(millis: i64, event: Value) -> Value {
+    let time = |millis| json!(jiff::Timestamp::from_millisecond(millis).unwrap().to_string());
+    with(with(event, "requestReceivedTimestamp", time(millis)), "stageTimestamp", time(millis + 50))
+}
+
+/// The number of 100 lists of Events that mirrors would serve, if the log also has `others`.
+fn served_event_lists(pause_millis: i64, list: impl Fn(i64) -> Value, others: &[Value]) -> u64 {
+    let lists = (0..100).map(|number| at(number * pause_millis, list(number)));
+    report_of(&lists.chain(others.iter().cloned()).collect::<Vec<_>>()).event_reads.served
+}
+
+fn list_of_job_events(_: i64) -> Value {
+    event(SHOP, "list", &format!("{JOB_EVENTS}?fieldSelector=involvedObject.name%3Da"))
+}
+
+#[test]
+fn lists_of_events_in_a_row_are_passed_through_but_those_that_share_their_waits_are_served() {
+    assert_eq!(served_event_lists(60, list_of_job_events, &[]), 4, "kubectl describe pods");
+    assert_eq!(served_event_lists(40, list_of_job_events, &[]), 98, "each overlaps the next");
+    let of_two_pods =
+        |number: i64| with(list_of_job_events(number), "sourceIPs", json!([(number % 2).to_string()]));
+    assert_eq!(served_event_lists(60, of_two_pods, &[]), 98);
+    assert_eq!(served_event_lists(1_000, of_two_pods, &[]), 4, "each wait ends before the next list");
+}
+
+#[test]
+fn a_poller_of_events_is_served_while_writes_end_its_waits_soon() {
+    let creations = |path: &str, pause_millis: i64| -> Vec<Value> {
+        (0..100).map(|number| at(number * pause_millis + 100, event("kubelet", "create", path))).collect()
+    };
+    let writes = creations(JOB_EVENTS, 3_000);
+    assert_eq!(
+        served_event_lists(3_000, list_of_job_events, &writes),
+        98,
+        "the first two are no polling yet"
+    );
+    assert_eq!(served_event_lists(6_000, list_of_job_events, &creations(JOB_EVENTS, 6_000)), 0, "too slow");
+    let of_people = |number| event(&format!("person-{number}"), "list", JOB_EVENTS);
+    assert_eq!(served_event_lists(3_000, of_people, &writes), 0);
+    let by_name = |_| event(SHOP, "list", &format!("{JOB_EVENTS}?fieldSelector=metadata.name%3Da"));
+    assert_eq!(served_event_lists(3_000, by_name, &writes), 0, "one Event is a direct read");
+
+    // The lists span five minutes, in which 17 creations are over 200 an hour.
+    let elsewhere = creations("/apis/events.k8s.io/v1/namespaces/shop/events", 3_000);
+    let with_own = |count: usize| {
+        served_event_lists(3_000, list_of_job_events, &[&elsewhere[..], &writes[..count]].concat())
+    };
+    assert_eq!([with_own(16), with_own(17)], [0, 98]);
+}
+
+#[test]
+fn a_list_of_events_with_a_resource_version_shows_a_poller_unless_that_is_0() {
+    let served = |version: u8| {
+        let poll = event(
+            SHOP,
+            "list",
+            &format!("{JOB_EVENTS}?resourceVersion={version}&resourceVersionMatch=NotOlderThan"),
+        );
+        served_event_lists(
+            1_000,
+            |number| if number % 2 == 0 { poll.clone() } else { list_of_job_events(number) },
+            &[],
+        )
+    };
+    assert_eq!([served(7), served(0)], [50 + 49, 50 + 4]);
 }
 
 #[test]
@@ -342,7 +426,7 @@ fn entries_of_gke_have_the_times_of_pollers() {
             "authenticationInfo": {"principalEmail": SHOP},
         }})
     };
-    assert_eq!(report_of(&(10..30).map(entry).collect::<Vec<_>>()).event_reads.served, 18);
+    assert_eq!(report_of(&(10..30).map(entry).collect::<Vec<_>>()).event_reads.served, 3);
 }
 
 #[test]

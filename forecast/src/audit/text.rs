@@ -17,7 +17,7 @@ const EXPLANATIONS: [(PassReason, &str); 8] = [
         "gets without a resourceVersion, and small consistent lists of no fleet or poller",
     ),
     (PassReason::NotMirrored, "Secrets, leases, gets of Events, metrics, and resources that do not exist"),
-    (PassReason::Lone, "resources that nobody watches or lists twice, and rare reads of Events"),
+    (PassReason::Lone, "resources that nobody watches or lists often, and rare reads of Events"),
     (PassReason::NoPermit, "denied, anonymous or impersonated"),
     (PassReason::NotFound, "gets of objects that do not exist"),
     (PassReason::TooOld, "compacted resourceVersions"),
