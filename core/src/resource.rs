@@ -3,6 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
+use crate::kind_facts::KindFacts;
+
 /// A resource without its version, as users write it: `pods`, `deployments.apps`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct GroupResource {
@@ -71,10 +73,14 @@ impl GroupVersionResource {
         GroupResource { group: self.group.clone(), resource: self.resource.clone() }
     }
 
-    /// Whether it is Events, in either API group. The apiserver has no watch cache for them, so each list reads its whole
-    /// scope from etcd and no watch gets a periodic bookmark. etcd expires many of them in one revision.
+    /// Whether it is Events, in either API group. [`Self::kind_facts`] says how they differ from other kinds.
     pub fn is_events(&self) -> bool {
         is_events(&self.group, &self.resource)
+    }
+
+    /// The facts about the resource's kind.
+    pub fn kind_facts(&self) -> KindFacts {
+        if self.is_events() { KindFacts::EVENTS } else { KindFacts::OTHER_KINDS }
     }
 
     /// The collection's path across all namespaces, for example `/apis/apps/v1/deployments`.

@@ -297,7 +297,9 @@ impl Proxy {
     ) -> Result<Outcome, Status> {
         tracing::debug!(%reason, "no permit");
         let (pass, admission) = match reason {
-            NoPermit::QueueFull if context.request.is_for_events() => (Pass::NoPermit, Admission::Free),
+            NoPermit::QueueFull if context.request.kind_facts().has_unlimited_passthrough => {
+                (Pass::NoPermit, Admission::Free)
+            }
             NoPermit::QueueFull => return Err(Rejection::ReviewQueueFull.into()),
             NoPermit::Undecided => (Pass::NoPermit, Admission::Limited(ListSize::guess(context.request))),
             NoPermit::Unavailable => (Pass::NoPermit, Admission::Free),
@@ -312,7 +314,8 @@ impl Proxy {
     async fn serve(&self, context: RequestContext<'_>, permit: &Permit) -> Result<Verdict, Status> {
         if self.flow_control.lacks_memory(context.request) {
             // A list that is passed through takes little memory, but a watch takes more than at a mirror.
-            return match context.request.is_watch() && !context.request.is_for_events() {
+            return match context.request.is_watch() && !context.request.kind_facts().has_unlimited_passthrough
+            {
                 true => Err(Rejection::MemoryLimit.into()),
                 false => Ok(Verdict::limited(Pass::MemoryPressure, context.request)),
             };

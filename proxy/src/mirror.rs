@@ -32,7 +32,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use weir_core::mirror::{MirrorFacts, MirrorSpec};
 use weir_core::window::Window;
-use weir_core::{History, ResourceVersion};
+use weir_core::{History, KindFacts, ResourceVersion};
 use weir_reads::rules::{Fleets, GetSharing};
 use weir_shard_node::Gap;
 pub(crate) use weir_shard_node::UsageGuard;
@@ -106,9 +106,8 @@ impl Mirror {
         &self.spec
     }
 
-    /// See [`GroupVersionResource::is_events`](weir_core::GroupVersionResource::is_events).
-    pub(crate) fn is_events(&self) -> bool {
-        self.spec.id.resource.is_events()
+    pub(crate) fn kind_facts(&self) -> KindFacts {
+        self.spec.id.resource.kind_facts()
     }
 
     /// The details that responses copy from upstream, such as warnings. `None` before the first list.

@@ -14,7 +14,7 @@ use weir_core::query::Query;
 use weir_core::request_info::{RequestInfo, RequestInfoError, Shape, Verb};
 use weir_core::resource::Family;
 use weir_core::selector::FieldSelector;
-use weir_core::{GroupVersionResource, MirrorId, Status, table};
+use weir_core::{GroupVersionResource, KindFacts, MirrorId, Status, table};
 
 use crate::pass::Pass;
 
@@ -174,9 +174,9 @@ impl ReadRequest {
             && ["labelSelector", "fieldSelector", "continue"].into_iter().all(is_unset)
     }
 
-    /// See [`GroupVersionResource::is_events`].
-    pub fn is_for_events(&self) -> bool {
-        self.resource.is_events()
+    /// The ways in which the requested kind differs from others.
+    pub fn kind_facts(&self) -> KindFacts {
+        self.resource.kind_facts()
     }
 
     /// Whether the objects of a mirror have the fields by which it selects.

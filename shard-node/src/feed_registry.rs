@@ -257,8 +257,8 @@ impl FeedRegistry {
         let (feed, reflector) = match discovery.await {
             Ok(discovered) => discovered,
             Err(error) => {
-                // The permission for Events is optional. The host warns if they are configured.
-                if !(id.resource.is_events() && error.is_forbidden()) {
+                // An optional mirror may lack its permission. The host warns if that mirror is configured.
+                if !(id.resource.kind_facts().has_optional_mirror && error.is_forbidden()) {
                     warn!(resource = %id, error = &error as &dyn std::error::Error, "cannot start the feed");
                 }
                 let ttl = error.ttl();

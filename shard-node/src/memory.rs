@@ -5,7 +5,7 @@
 //! 3. unused mirrors, or in a proxy its local replicas;
 //! 4. the statements that slow subscribers have not read, which a backfill can fetch again. What is left in the rings is
 //!    being delivered and will be free in seconds, so it causes no later step;
-//! 5. the mirrors of Events, which a storm can make larger than all others, and on which no node depends;
+//! 5. the optional mirrors of Events, which a storm can make larger than all others, and on which no node depends;
 //! 6. the old content of mirrors that are listing again, as after a restart of the apiservers. They load at once, as if
 //!    for the first time. Their watches would have ended with the list anyway;
 //! 7. mirrors that are loading a list, and have no room beside those in greater demand;
@@ -223,7 +223,7 @@ impl<H: MemoryHolder> MemoryLimiter<H> {
             ReclaimStep::Windows => self.trim_windows(cells, &TRIM_AGES, wanted),
             ReclaimStep::IdleMirrors => self.holder.end_idle(wanted),
             ReclaimStep::OverdueStatements => self.shed_rings(CountedRing::drop_overdue, wanted),
-            ReclaimStep::EventMirrors => self.abandon_events(wanted),
+            ReclaimStep::EventMirrors => self.abandon_optional(wanted),
             ReclaimStep::RelistingMirrors => self.reload_relisting(wanted),
             ReclaimStep::LoadingMirrors => self.abandon(|mirror| mirror.loading > 0, wanted),
             ReclaimStep::YoungWindows => self.trim_windows(cells, &YOUNG_TRIM_AGES, wanted),
@@ -279,10 +279,10 @@ impl<H: MemoryHolder> MemoryLimiter<H> {
         self.abandon_in_order(mirrors, wanted)
     }
 
-    /// Abandons mirrors of Events, the largest first.
-    fn abandon_events(&self, wanted: usize) -> usize {
+    /// Abandons optional mirrors, the largest first.
+    fn abandon_optional(&self, wanted: usize) -> usize {
         let mut mirrors = self.holder.footprints();
-        mirrors.retain(|mirror| mirror.id.resource.is_events() && mirror.total() > 0);
+        mirrors.retain(|mirror| mirror.id.resource.kind_facts().has_optional_mirror && mirror.total() > 0);
         mirrors.sort_by_key(|mirror| Reverse(mirror.total()));
         self.abandon_in_order(mirrors, wanted)
     }

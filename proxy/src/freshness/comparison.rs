@@ -6,7 +6,8 @@
 //! the apiserver more than the read itself would. weir remembers the result of a comparison, so the mirror
 //! can serve the later pages of the list that the comparison has proved.
 //!
-//! Any list of Events reads its whole scope from etcd, so theirs is compared up to a far larger size, and never widened.
+//! Without a watch cache, as for Events, any list reads its whole scope from etcd. So such a scope is compared up to a
+//! far larger size, and never widened.
 
 use std::sync::Arc;
 
@@ -53,7 +54,8 @@ impl<'a> Comparison<'a> {
     pub(super) async fn new(mirror: &'a Mirror, epoch: &'a Epoch, read: &'a Scope, is_lone: bool) -> Self {
         let name = read.name.clone().filter(|_| read.is_one_object(mirror.spec().is_namespaced));
         let part = Scope { namespace: read.namespace.clone(), name };
-        let preferred = if mirror.is_events() { part.clone() } else { probe_scope(mirror, read).await };
+        let preferred =
+            if mirror.kind_facts().has_watch_cache { probe_scope(mirror, read).await } else { part.clone() };
         Self { mirror, epoch, read, part, preferred, is_lone, probed: OnceCell::new() }
     }
 
@@ -74,7 +76,7 @@ impl<'a> Comparison<'a> {
     }
 
     async fn choose_scope(&self) -> Option<ProbedScope> {
-        if self.mirror.is_events() {
+        if !self.mirror.kind_facts().has_watch_cache {
             count(self.mirror, &self.part, MAX_COMPARED_EVENTS).await?;
             // A list that turned out to be too short would have to be repeated.
             return Some(ProbedScope { scope: self.part.clone(), objects: None });
@@ -105,9 +107,9 @@ impl<'a> Comparison<'a> {
         let label = upstream.revision();
         let matched = |content| Fresh { content, label, slot, proof: Some(Proof::Comparison) };
         let mut frontier = self.mirror.fanout().frontier();
+        let takes_turns = !self.mirror.kind_facts().has_watch_cache;
         loop {
-            let turn =
-                OptionFuture::from(self.mirror.is_events().then(|| self.epoch.comparing.acquire())).await;
+            let turn = OptionFuture::from(takes_turns.then(|| self.epoch.comparing.acquire())).await;
             match self.epoch.newest() {
                 Some(at) if at >= label => return Fresh::at(at),
                 Some(at) if self.epoch.last_match(&self.part) == Some(Match { label, at }) => {

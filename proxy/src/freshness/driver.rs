@@ -85,7 +85,7 @@ impl Driver<'_> {
         let comparison = self.comparison.as_ref();
         let is_behind = newest.is_some_and(|newest| newest < self.epoch.highest_proved());
         let lag = match self.mirror.fanout().activity() {
-            _ if self.mirror.is_events() => {
+            _ if !self.mirror.kind_facts().has_watch_cache => {
                 let lately = Instant::now().checked_sub(RECENT_EVENT);
                 Lag::NoBookmarks {
                     expects_event: lately.is_some_and(|at| self.mirror.fanout().has_advanced_since(at)),

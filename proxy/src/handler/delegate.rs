@@ -61,7 +61,8 @@ impl Proxy {
             return status::error_response(&parts, &Status::bad_request("cannot parse the query"));
         }
         let is_watch = read.as_ref().is_ok_and(ReadRequest::is_watch);
-        let is_events = read.as_ref().is_ok_and(ReadRequest::is_for_events);
+        let deletions_share_revision =
+            read.as_ref().is_ok_and(|request| request.kind_facts().deletions_share_revision);
         let list = read.ok().filter(|_| permit.is_some() && !is_watch).map(|request| ListKey::of(&request));
         if is_watch {
             parts.extensions.insert(PassedWatch);
@@ -96,7 +97,7 @@ impl Proxy {
         let body = match Framing::of(&parts).filter(|_| is_watch) {
             Some(framing) => {
                 let mut watch = UpstreamWatch::new(body, pass, framing, self.drain.deadline(), permit);
-                watch.is_events = is_events;
+                watch.deletions_share_revision = deletions_share_revision;
                 match handover {
                     Some(handover) => handover.body(watch, initial_events),
                     None => watch.into_body(),

@@ -57,7 +57,7 @@ impl Proxy {
         {
             return Ok(Outcome::Respond(Box::new(response)));
         }
-        let needs_filter = has_shard_selector && !self.is_never_mirrored(context, pass.reason(), &admission);
+        let needs_filter = has_shard_selector && !self.is_never_mirrored(context, pass, &admission);
 
         // Anyone can invent a token, so those that upstream has not accepted have a limiter of their own.
         let FlowControl { fallback, unaccepted, .. } = &self.flow_control;
@@ -65,7 +65,11 @@ impl Proxy {
         let limiter = if is_known_caller { fallback } else { unaccepted };
         let permit = match admission {
             Admission::Free => None,
-            Admission::Limited(_) | Admission::PresumedLarge if context.request.is_for_events() => None,
+            Admission::Limited(_) | Admission::PresumedLarge
+                if context.request.kind_facts().has_unlimited_passthrough =>
+            {
+                None
+            }
             Admission::Limited(size) => Some(context.take_place(limiter, size, Alternative::None).await?),
             Admission::PresumedLarge => {
                 Some(context.take_place(limiter, ListSize::Large, Alternative::Review).await?)

@@ -229,7 +229,8 @@ impl ListRequest<'_> {
         };
         if remaining > 0 {
             let key = if self.namespace.is_some() { last.name() } else { last.as_str() };
-            let spelling = if self.mirror.is_events() { KeySpelling::Bare } else { KeySpelling::Slash };
+            let spelling =
+                if self.mirror.kind_facts().has_watch_cache { KeySpelling::Slash } else { KeySpelling::Bare };
             meta.continue_token = ContinueToken::after(key, at.fresh.label).encode(spelling);
             meta.remaining = self.interest.has_no_selector().then_some(remaining);
         }

@@ -13,8 +13,8 @@
 //!
 //! [`Proxy::fall_back`] then passes it through.
 //!
-//! Reads of Events are a person's or a poller's, and no fleet of nodes depends on their mirror. So one that is passed goes
-//! upstream as it would without weir: at once, outside the fallback limiter, and without a review if no mirror is wanted.
+//! The demand for an [optional mirror](weir_core::KindFacts::has_optional_mirror) is counted before authorization, so
+//! that a read costs no review while no mirror is wanted.
 
 use std::sync::Arc;
 
@@ -53,9 +53,11 @@ impl Proxy {
         Ok(request)
     }
 
-    /// Fails if the policy excludes the resource.
-    fn require_allowed(&self, request: &ReadRequest) -> Result<(), Pass> {
-        if request.is_for_events() && (request.kind() == ReadKind::Get || request.has_shard_selector()) {
+    /// Fails if the policy excludes the resource, or if its mirror is optional and never serves such a read.
+    pub(super) fn require_allowed(&self, request: &ReadRequest) -> Result<(), Pass> {
+        if request.kind_facts().has_optional_mirror
+            && (request.kind() == ReadKind::Get || request.has_shard_selector())
+        {
             return Err(Pass::NeverMirrored);
         }
         if self.mirrors.allows(&request.resource) {
@@ -64,8 +66,8 @@ impl Proxy {
         Err(if self.mirrors.has_allowlist() { Pass::NotNamed } else { Pass::ExcludedByDefault })
     }
 
-    /// Fails unless a mirror of Events is started that could serve the read, or their demand is sustained.
-    fn require_events_mirror(&self, context: RequestContext<'_>, id: Option<&MirrorId>) -> Result<(), Pass> {
+    /// Fails unless an optional mirror is started that could serve the read, or the demand for it is sustained.
+    fn require_demand(&self, context: RequestContext<'_>, id: Option<&MirrorId>) -> Result<(), Pass> {
         let id = id
             .filter(|id| context.request.can_select_in(id))
             .ok_or_else(|| unserved_encoding(context.parts))?;
@@ -81,8 +83,8 @@ impl Proxy {
         self.require_allowed(request)?;
         let format = request.negotiate_or_guess(parts, self.mirrors.family(&request.resource));
         let id = format.filter(|_| !request.has_shard_selector()).map(|format| request.mirror_id(format));
-        if request.is_for_events() {
-            self.require_events_mirror(context, id.as_ref())?;
+        if request.kind_facts().has_optional_mirror {
+            self.require_demand(context, id.as_ref())?;
         }
         match id.filter(|id| self.mirrors.is_refused(id)).and_then(|id| self.mirrors.refusal(&id)) {
             None | Some(Refusal::MemoryLimit) => Ok(()),
@@ -112,7 +114,7 @@ impl Proxy {
         let (mut states, in_use) = self.mirrors.acquire(&id).await;
         let mut state = states.borrow().clone();
         if is_loading(&state) {
-            if request.is_for_events() {
+            if request.kind_facts().has_optional_mirror {
                 return pass(Pass::Loading);
             }
             if let Some(permit) = Box::pin(self.wait_for_load(context, &id, &mut states)).await? {
@@ -170,8 +172,9 @@ impl Proxy {
             return true;
         }
         let Some(demand) = Demand::of(context.request) else { return false };
-        // The demand for Events has been counted before authorization.
-        context.request.is_for_events() || self.mirrors.record_demand(id, demand, context.member())
+        // The demand for an optional mirror has been counted before authorization.
+        context.request.kind_facts().has_optional_mirror
+            || self.mirrors.record_demand(id, demand, context.member())
     }
 }
 

@@ -105,7 +105,7 @@ impl Proxy {
     /// Whether the lack of a mirror may mean that upstream does not serve the resource in this version.
     fn may_be_absent(&self, request: &ReadRequest) -> bool {
         let name = request.resource.group_resource().to_string();
-        (self.mirrors.allows(&request.resource) && !request.is_for_events())
+        self.require_allowed(request).is_ok()
             || (self.resource_names.is_some() && !(self.options.is_universal_name)(&name))
     }
 
@@ -122,14 +122,14 @@ impl Proxy {
     pub(super) fn is_never_mirrored(
         &self,
         context: RequestContext<'_>,
-        reason: PassReason,
+        pass: Pass,
         admission: &Admission,
     ) -> bool {
         let RequestContext { parts, request, .. } = context;
         let choice = request.choose_mirror(parts, self.mirrors.family(&request.resource));
-        reason == PassReason::NotMirrored
+        pass.reason() == PassReason::NotMirrored
             && matches!(admission, Admission::Free)
-            && (request.is_for_events()
+            && (pass == Pass::NeverMirrored
                 || choice.is_none_or(|choice| self.mirrors.is_never_mirrored(&choice.id)))
     }
 
@@ -144,7 +144,7 @@ impl Proxy {
         let RequestContext { parts, request, .. } = context;
         let reason = pass.reason();
         let is_unmirrored = reason == PassReason::NotMirrored && matches!(admission, Admission::Free);
-        let is_never_mirrored = self.is_never_mirrored(context, reason, admission);
+        let is_never_mirrored = self.is_never_mirrored(context, pass, admission);
         let error = if is_prefixed(parts) {
             unserved_prefix(reason)
         } else if is_never_mirrored {

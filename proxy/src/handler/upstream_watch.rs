@@ -52,8 +52,8 @@ pub(super) struct UpstreamWatch<B> {
     body: B,
     framing: Framing,
     drain: DrainDeadline,
-    /// Whether several deletions can share a revision.
-    pub(super) is_events: bool,
+    /// See [`weir_core::KindFacts::deletions_share_revision`].
+    pub(super) deletions_share_revision: bool,
     _permit: Option<FallbackPermit>,
     expired: Option<ExpiredEvent>,
 }
@@ -151,7 +151,7 @@ where
         permit: Option<FallbackPermit>,
     ) -> Self {
         let expired = (pass == Pass::TooOld).then(|| ExpiredEvent::of(framing));
-        Self { body, framing, drain, is_events: false, _permit: permit, expired }
+        Self { body, framing, drain, deletions_share_revision: false, _permit: permit, expired }
     }
 
     pub(super) fn format(&self) -> Format {
@@ -187,7 +187,11 @@ where
 
     /// The next bytes of a watch that is drained, if they may belong to the revision of its last event.
     async fn next_deletions(&mut self) -> Option<Bytes> {
-        let frame = self.is_events.then(|| timeout(REVISION_PAUSE, self.body.frame()))?.await.ok()??;
+        let frame = self
+            .deletions_share_revision
+            .then(|| timeout(REVISION_PAUSE, self.body.frame()))?
+            .await
+            .ok()??;
         let data = frame.ok()?.into_data().ok().filter(|data| self.framing.may_be_deletion(data))?;
         self.framing.advance(&data);
         Some(data)
@@ -245,7 +249,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_drain_ends_a_watch_of_events_only_after_its_deletions() {
         const DELETED: &[u8] = b"{\"type\":\"DELETED\"}\n";
-        for (is_events, last, expected) in
+        for (deletions_share_revision, last, expected) in
             [(true, &b"{\"type\":\"ADDED\"}\n"[..], 2), (true, DELETED, 3), (false, DELETED, 0)]
         {
             let frames =
@@ -254,7 +258,7 @@ mod tests {
                 StreamBody::new(futures_util::stream::iter(frames).chain(futures_util::stream::pending()));
             let (drain, framing) = (Drain::new(), Framing::Lines { is_at_boundary: true });
             let mut watch = UpstreamWatch::new(body, Pass::Loading, framing, drain.deadline(), None);
-            watch.is_events = is_events;
+            watch.deletions_share_revision = deletions_share_revision;
             drain.begin(Duration::ZERO);
             let mut relayed = 0;
             while watch.next().await.unwrap().is_some() {

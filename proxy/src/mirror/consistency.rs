@@ -160,7 +160,7 @@ impl<'a> ConsistencyChecker<'a> {
         match result {
             CheckResult::Equal => self.suspension.on_success(),
             // etcd has compacted the position of a quiet mirror of Events, which lists again at its watch's renewal.
-            CheckResult::Unknown if self.mirror.is_events() => {}
+            CheckResult::Unknown if !self.mirror.kind_facts().has_watch_cache => {}
             CheckResult::Unknown => {
                 let error = std::io::Error::other("the periodic check has no result");
                 Retried::Comparison.failed_with_delay(&self.mirror.spec().id, &error, RETRY_INTERVAL);

@@ -52,7 +52,8 @@ impl Mirrors {
                 break;
             }
             let is_forbidden = error.is_forbidden();
-            let is_optional = entry.id.resource.is_events() && !self.is_pinned(&entry.id);
+            let is_optional =
+                entry.id.resource.kind_facts().has_optional_mirror && !self.is_pinned(&entry.id);
             if is_optional && (is_forbidden || error.refusal() == Refusal::ByNodes) {
                 // Withholding the permission is the way to keep Events from being mirrored.
                 debug!(resource = %entry.id, error = &error as &dyn std::error::Error, "not mirrored");

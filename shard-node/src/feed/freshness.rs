@@ -145,7 +145,7 @@ impl Prober {
     ) -> Result<ProbeResponse, WatchError> {
         loop {
             while let Some((topic, requests)) = self.take_due() {
-                if spec.id.resource.is_events()
+                if !spec.id.resource.kind_facts().has_watch_cache
                     && matches!(topic, ProbeTopic::Scope(Scope { name: None, .. }, _))
                 {
                     self.policy.postpone(&topic, Instant::now() + EVENTS_COMPARISON_INTERVAL);

@@ -113,7 +113,7 @@ impl Reflector {
         feed.definition.enable_for(&spec);
         let plan = FeedPlan::new(upstream.instances().len(), first_instance);
         Self {
-            has_watch_cache: !spec.id.resource.is_events(),
+            has_watch_cache: spec.id.resource.kind_facts().has_watch_cache,
             upstream,
             spec,
             feed,

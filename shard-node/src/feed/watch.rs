@@ -97,13 +97,14 @@ impl FeedWatch {
         let response = request::get_for(Purpose::Watch, connection, &path, &spec.id.accept_watch()).await?;
         // Not the id of an HTTP/1.1 socket: a proof has to recognize the events of its own catch-up watch.
         let source = connection.id();
+        let deletions_share_revision = spec.id.resource.kind_facts().deletions_share_revision;
         Ok(Self {
             body: WatchBody::new(response.into_body(), Duration::from_secs(timeout_seconds.into())),
             spec: spec.clone(),
             source,
             position: after,
             buffer: EventBuffer::new(spec.id.representation.format()),
-            expiry: spec.id.resource.is_events().then(|| Expiry::new(connection.clone(), spec.clone())),
+            expiry: deletions_share_revision.then(|| Expiry::new(connection.clone(), spec.clone())),
         })
     }
 

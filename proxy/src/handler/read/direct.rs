@@ -55,7 +55,9 @@ impl MirrorRead<'_> {
             return None;
         }
         if !self.needs_proof(scope, &list.at) {
-            if self.mirror.is_events() && matches!(list.at, ListAt::Latest(Freshness::NotOlderThan(_))) {
+            if !self.mirror.kind_facts().has_watch_cache
+                && matches!(list.at, ListAt::Latest(Freshness::NotOlderThan(_)))
+            {
                 self.mirror.pollers().record_poll(poller_key(self.user(), scope));
             }
             return None;
@@ -66,13 +68,13 @@ impl MirrorRead<'_> {
             return None;
         }
         let at = self.mirror.newest()?;
-        let scanned = match self.mirror.is_events() {
-            true => Box::pin(self.scanned_unless_polled(scope, user, at)).await?,
-            false => Box::pin(self.scanned_if_small(scope, list, at)).await?,
+        let scanned = match self.mirror.kind_facts().has_watch_cache {
+            true => Box::pin(self.scanned_if_small(scope, list, at)).await?,
+            false => Box::pin(self.scanned_unless_polled(scope, user, at)).await?,
         };
         let verb = if self.context.request.is_watch() { "watch" } else { "list" };
         let permit = budget.admit(user, verb, scanned, Instant::now())?;
-        if matches!(list.at, ListAt::Continue(_)) && !self.mirror.is_events() {
+        if matches!(list.at, ListAt::Continue(_)) && self.mirror.kind_facts().has_watch_cache {
             self.catch_up_if_long(scope);
         }
         Some(permit)

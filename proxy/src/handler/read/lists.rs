@@ -36,7 +36,7 @@ impl MirrorRead<'_> {
     pub(super) async fn list(&self, scope: &ReadScope, options: &ListOptions) -> Result<Verdict, Status> {
         let request = self.context.request;
         let mut intent = options.list_intent(scope.list_scope)?;
-        if self.mirror.is_events() {
+        if !self.mirror.kind_facts().has_watch_cache {
             // Only a watch cache ignores the limit at `resourceVersion=0`.
             intent.limit = PageLimit::new(options.limit);
         }
@@ -60,7 +60,7 @@ impl MirrorRead<'_> {
             return Err(if reason == PassReason::TooOld { request.too_old() } else { freshness::unproved() });
         }
         let size = self.estimate_size(scope, &intent).await;
-        if reason != PassReason::Freshness || self.mirror.is_events() {
+        if reason != PassReason::Freshness || self.mirror.kind_facts().has_optional_mirror {
             return Ok(Verdict::declined(pass, request, size));
         }
         let rejection = match self.upstream_list_permit(size) {

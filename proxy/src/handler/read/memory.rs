@@ -31,7 +31,7 @@ impl MirrorRead<'_> {
     async fn pass_after_delay(&self, scope: &ReadScope) -> Result<Verdict, Rejection> {
         let deadline = self.context.wait_deadline();
         sleep(self.proxy.options.passthrough_delay).await;
-        if self.mirror.is_events() {
+        if self.mirror.kind_facts().has_optional_mirror {
             return Ok(Verdict::free(Pass::NoListMemory));
         }
         if !self.proxy.needs_mirror(self.context).await

@@ -39,7 +39,9 @@ impl MirrorRead<'_> {
         let RequestContext { parts, request, guard, .. } = self.context;
         let interest = &scope.interest;
         match guard.register_interest(parts, &request.resource, interest) {
-            Err(_) if self.mirror.is_events() => return Ok(Verdict::free(Pass::TooManySelectors)),
+            Err(_) if self.mirror.kind_facts().has_unlimited_passthrough => {
+                return Ok(Verdict::free(Pass::TooManySelectors));
+            }
             registered => registered?,
         }
         let request = WatchRequest { mirror: &self.mirror, interest, options, drain: &self.proxy.drain };
@@ -48,7 +50,7 @@ impl MirrorRead<'_> {
             None => self.start(scope, &request).await?,
         };
         if let WatchOutcome::Pass(pass) = outcome
-            && self.mirror.is_events()
+            && self.mirror.kind_facts().has_optional_mirror
         {
             return Ok(Verdict::free(self.with_missing_shard(pass)));
         }
@@ -188,7 +190,9 @@ impl MirrorRead<'_> {
                     None => None,
                 }
             }
-            Err(_) if self.mirror.is_events() => return Ok(WatchOutcome::Pass(Pass::Freshness)),
+            Err(_) if self.mirror.kind_facts().has_optional_mirror => {
+                return Ok(WatchOutcome::Pass(Pass::Freshness));
+            }
             Err(rejection) => Some(rejection),
         };
         match (request.start(ProofFallback::None, transfer, self.context.guard).await?, rejection) {

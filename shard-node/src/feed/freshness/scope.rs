@@ -83,7 +83,7 @@ pub(crate) async fn fetch(
     expected_objects: Option<usize>,
 ) -> Result<ScopeContent, RequestError> {
     let full_limit = match detail {
-        Detail::Metadata if spec.id.resource.is_events() => MAX_COMPARED_EVENTS,
+        Detail::Metadata if !spec.id.resource.kind_facts().has_watch_cache => MAX_COMPARED_EVENTS,
         Detail::Metadata if *scope == Scope::default() => MAX_COMPARED_COLLECTION,
         Detail::Metadata | Detail::Bytes => detail.max_objects(),
     };
