@@ -45,13 +45,12 @@ use self::options::{ProxyOptions, ProxyParts};
 use self::outcome::{Delegation, Outcome};
 use self::read::MirrorRead;
 use self::route::Route;
-use self::verdict::{Access, Admission, Verdict};
+use self::verdict::{Access, Verdict};
 use crate::audit::Audit;
 use crate::audit::context::{AUDIT_ID, audit_id};
 use crate::auth::{Authorizer, Credential, Identity, NoPermit, Permit, SlowReview, certificate};
 use crate::drain::Drain;
 use crate::flow_control::cpu::accounting::{Attribution, ResponseSource};
-use crate::flow_control::fallback::ListSize;
 use crate::flow_control::{ClientLimiter, DirectReads, FlowControl, Rejection, RequestGuard, User};
 use crate::mirror::registry::Mirrors;
 use crate::observe::{Observation, Observer};
@@ -258,9 +257,9 @@ impl Proxy {
     /// Authorizes a read that a mirror may be able to serve, serves it and audits it.
     async fn authorize_and_serve(&self, context: RequestContext<'_>) -> Result<Outcome, Status> {
         let RequestContext { parts, request, .. } = context;
-        let fall_back = |access, pass, admission| Box::pin(self.fall_back(context, access, pass, admission));
+        let conclude = |access, verdict| self.conclude(context, access, verdict);
         if let Err(pass) = self.require_mirror(context).and_then(|()| request.require_understood(parts)) {
-            return fall_back(Access::Unchecked, pass, Admission::Free).await;
+            return conclude(Access::Unchecked, Verdict::free(pass)).await;
         }
         let slow_review = SlowReview::after(self.options.review_wait);
         let authorized = tokio::select! {
@@ -275,14 +274,13 @@ impl Proxy {
         context.guard.set_user(permit.user_name().map(User::named));
         let audit = match self.audit_context(context, &permit).await {
             Ok(audit) => audit,
-            Err(pass) => return fall_back(Access::Allowed(&permit), pass, Admission::Free).await,
+            Err(pass) => return conclude(Access::Allowed(&permit), Verdict::free(pass)).await,
         };
         let outcome = match self.serve(context, &permit).await {
-            Ok(Verdict::Respond(response)) => Ok(Outcome::Respond(response)),
-            Ok(Verdict::Pass(Pass::OldAllow, admission)) => {
-                fall_back(Access::Missing(NoPermit::Unavailable), Pass::OldAllow, admission).await
+            Ok(verdict @ Verdict::Pass(Pass::OldAllow, _)) => {
+                conclude(Access::Missing(NoPermit::Unavailable), verdict).await
             }
-            Ok(Verdict::Pass(pass, admission)) => fall_back(Access::Allowed(&permit), pass, admission).await,
+            Ok(verdict) => conclude(Access::Allowed(&permit), verdict).await,
             Err(status) => Err(status),
         };
         let Some(audit) = audit else { return outcome };
@@ -296,31 +294,29 @@ impl Proxy {
         reason: NoPermit,
     ) -> Result<Outcome, Status> {
         tracing::debug!(%reason, "no permit");
-        let (pass, admission) = match reason {
-            NoPermit::QueueFull if context.request.kind_facts().has_unlimited_passthrough => {
-                (Pass::NoPermit, Admission::Free)
+        let verdict = match reason {
+            NoPermit::QueueFull => {
+                Verdict::rejected(Pass::NoPermit, Rejection::ReviewQueueFull, context.parts)
             }
-            NoPermit::QueueFull => return Err(Rejection::ReviewQueueFull.into()),
-            NoPermit::Undecided => (Pass::NoPermit, Admission::Limited(ListSize::guess(context.request))),
-            NoPermit::Unavailable => (Pass::NoPermit, Admission::Free),
-            NoPermit::NoToken => (Pass::NoCredential, Admission::Free),
-            NoPermit::Impersonation => (Pass::Impersonation, Admission::Free),
-            NoPermit::Denied => (Pass::Denied, Admission::Free),
+            NoPermit::Undecided => Verdict::limited(Pass::NoPermit, context.request),
+            NoPermit::Unavailable => Verdict::free(Pass::NoPermit),
+            NoPermit::NoToken => Verdict::free(Pass::NoCredential),
+            NoPermit::Impersonation => Verdict::free(Pass::Impersonation),
+            NoPermit::Denied => Verdict::free(Pass::Denied),
         };
-        self.fall_back(context, Access::Missing(reason), pass, admission).await
+        self.conclude(context, Access::Missing(reason), verdict).await
     }
 
     /// Serves an authorized read from its mirror, if that can.
     async fn serve(&self, context: RequestContext<'_>, permit: &Permit) -> Result<Verdict, Status> {
         if self.flow_control.lacks_memory(context.request) {
             // A list that is passed through takes little memory, but a watch takes more than at a mirror.
-            return match context.request.is_watch() && !context.request.kind_facts().has_unlimited_passthrough
-            {
-                true => Err(Rejection::MemoryLimit.into()),
-                false => Ok(Verdict::limited(Pass::MemoryPressure, context.request)),
-            };
+            return Ok(match context.request.is_watch() {
+                true => Verdict::rejected(Pass::MemoryPressure, Rejection::MemoryLimit, context.parts),
+                false => Verdict::limited(Pass::MemoryPressure, context.request),
+            });
         }
-        let verdict = match self.route(context).await? {
+        let verdict = match self.route(context).await {
             Route::Mirror { mirror, in_use, format } => {
                 self.authorizer.record_served(&context.request.resource);
                 let wait = OnceLock::new();

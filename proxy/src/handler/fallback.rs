@@ -15,7 +15,7 @@ use super::outcome::{Delegation, Outcome};
 use super::place::Alternative;
 use super::read::with_warnings;
 use super::sharded::filter_for;
-use super::verdict::{Access, Admission};
+use super::verdict::{Access, Admission, Verdict};
 use super::{Proxy, RequestContext};
 use crate::auth::{NoPermit, Permit};
 use crate::flow_control::FlowControl;
@@ -27,13 +27,31 @@ use crate::response::body::ProxyBody;
 use crate::response::{status, watch};
 
 impl Proxy {
+    /// Turns the verdict on a read into its outcome. Only this method spares a kind with unlimited passthrough, such
+    /// as Events, the limiter and every rejection by a step. Upstream authorizes the reads that it then passes.
+    pub(super) async fn conclude(
+        &self,
+        context: RequestContext<'_>,
+        access: Access<'_>,
+        verdict: Verdict,
+    ) -> Result<Outcome, Status> {
+        let is_unlimited = context.request.kind_facts().has_unlimited_passthrough;
+        let verdict = if is_unlimited { verdict.without_limits() } else { verdict };
+        match verdict {
+            Verdict::Respond(response) | Verdict::Reject(_, response) => Ok(Outcome::Respond(response)),
+            Verdict::Pass(pass, admission) => {
+                Box::pin(self.fall_back(context, access, pass, admission)).await
+            }
+        }
+    }
+
     /// Passes a read through, unless
     ///
     /// 1. only a mirror can give its shard selector a meaning;
     /// 2. it resumes a watch whose earlier events may have been wrong, and its caller is known to be allowed;
     /// 3. it resumes a watch that upstream is known to refuse with 410; or
-    /// 4. the fallback limiter has no permit for it, which a read of Events does not need.
-    pub(super) async fn fall_back(
+    /// 4. the fallback limiter has no permit for it.
+    async fn fall_back(
         &self,
         context: RequestContext<'_>,
         access: Access<'_>,
@@ -65,11 +83,6 @@ impl Proxy {
         let limiter = if is_known_caller { fallback } else { unaccepted };
         let permit = match admission {
             Admission::Free => None,
-            Admission::Limited(_) | Admission::PresumedLarge
-                if context.request.kind_facts().has_unlimited_passthrough =>
-            {
-                None
-            }
             Admission::Limited(size) => Some(context.take_place(limiter, size, Alternative::None).await?),
             Admission::PresumedLarge => {
                 Some(context.take_place(limiter, ListSize::Large, Alternative::Review).await?)

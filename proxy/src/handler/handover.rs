@@ -250,7 +250,7 @@ impl Handover {
             WatchOutcome::Served(plan, _) => plan,
             // The revision may be from before a restore.
             WatchOutcome::Failed(status) => return Some(watch::error(mirror.spec(), &status)),
-            WatchOutcome::Over | WatchOutcome::Pass(_) => return None,
+            WatchOutcome::Over | WatchOutcome::Pass(_) | WatchOutcome::Rejected(_) => return None,
         };
         if let WatchTimeout::After(timeout) = WatchTimeout::of(options.timeout_seconds) {
             plan.deadline = self.received.checked_add(timeout).unwrap_or(plan.deadline);

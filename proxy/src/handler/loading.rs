@@ -15,28 +15,33 @@ use weir_core::MirrorId;
 use weir_core::options::{WatchIntent, request_timeout};
 
 use super::place::Alternative;
+use super::verdict::Verdict;
 use super::{Proxy, RequestContext};
 use crate::flow_control::Rejection;
 use crate::flow_control::fallback::{FallbackPermit, ListSize};
 use crate::mirror::registry::MirrorState;
+use crate::pass::Pass;
 
 /// A WatchList of a whole resource waits this many passthrough delays, since upstream would repeat the work that it
 /// does for the feed.
 const INFORMER_DELAY_FACTOR: u32 = 5;
 
 impl Proxy {
-    /// Waits for a permit to pass the read through. `None` if its mirror stops loading first.
+    /// Waits until the read is passed through with a permit, or rejected. `None` if its mirror stops loading first.
     pub(super) async fn wait_for_load(
         &self,
         context: RequestContext<'_>,
         id: &MirrorId,
         state: &mut watch::Receiver<MirrorState>,
-    ) -> Result<Option<FallbackPermit>, Rejection> {
+    ) -> Option<Verdict> {
         tokio::select! {
             biased;
-            () = MirrorState::loaded(state) => Ok(None),
-            () = self.mirrors.until_stale(id) => Ok(None),
-            permit = self.permit_while_loading(context, id) => permit.map(Some),
+            () = MirrorState::loaded(state) => None,
+            () = self.mirrors.until_stale(id) => None,
+            permit = self.permit_while_loading(context, id) => Some(match permit {
+                Ok(permit) => Verdict::admitted(Pass::Loading, permit),
+                Err(rejection) => Verdict::rejected(Pass::Loading, rejection, context.parts),
+            }),
         }
     }
 

@@ -52,7 +52,7 @@ pub(super) struct MirrorRead<'a> {
 impl MirrorRead<'_> {
     /// Serves the read within its `timeout`. An error from the mirror becomes a response.
     pub(super) async fn serve(&self) -> Result<Verdict, Status> {
-        let RequestContext { parts, request, .. } = self.context;
+        let request = self.context.request;
         if self.has_uncovered_change() {
             return Ok(Verdict::free(Pass::OldAllow));
         }
@@ -67,9 +67,16 @@ impl MirrorRead<'_> {
         if matches!(verdict, Ok(Verdict::Respond(_))) && self.has_uncovered_change() {
             return Ok(Verdict::free(Pass::OldAllow));
         }
-        verdict.or_else(|error| {
-            Ok(Verdict::Respond(Box::new(with_warnings(&self.mirror, status::error_response(parts, &error)))))
-        })
+        verdict.or_else(|error| Ok(Verdict::Respond(self.error_response(&error))))
+    }
+
+    fn error_response(&self, error: &Status) -> Box<Response<ProxyBody>> {
+        Box::new(with_warnings(&self.mirror, status::error_response(self.context.parts, error)))
+    }
+
+    /// Like [`Verdict::rejected`], with the warnings of the mirror's resource.
+    fn reject(&self, pass: Pass, rejection: Rejection) -> Verdict {
+        Verdict::Reject(pass, self.error_response(&rejection.into()))
     }
 
     /// A store responds alike if it is empty and if its node has fallen silent during the read.
@@ -120,7 +127,7 @@ impl MirrorRead<'_> {
         tokio::select! {
             biased;
             verdict = read => verdict,
-            verdict = self.pass_without_memory(&scope) => verdict,
+            verdict = self.pass_without_memory(&scope) => Ok(verdict),
         }
     }
 

@@ -11,7 +11,7 @@
 //! | before a proof | `MirrorRead::direct_permit` | it is small, not of a fleet, and within the budget |
 //! | in the mirror | [`Verdict::declined`] | the mirror cannot serve its revision exactly |
 //!
-//! [`Proxy::fall_back`] then passes it through.
+//! [`Proxy::conclude`] then passes it through or rejects it.
 //!
 //! The demand for an [optional mirror](weir_core::KindFacts::has_optional_mirror) is counted before authorization, so
 //! that a read costs no review while no mirror is wanted.
@@ -27,7 +27,6 @@ use weir_reads::rules::Demand;
 use super::loading::is_loading;
 use super::verdict::Verdict;
 use super::{Proxy, RequestContext};
-use crate::flow_control::Rejection;
 use crate::mirror::registry::MirrorState;
 use crate::mirror::{Mirror, UsageGuard};
 use crate::pass::{Pass, Refusal};
@@ -93,10 +92,10 @@ impl Proxy {
     }
 
     /// Finds or starts the mirror of an authorized read.
-    pub(super) async fn route(&self, context: RequestContext<'_>) -> Result<Route, Rejection> {
+    pub(super) async fn route(&self, context: RequestContext<'_>) -> Route {
         let RequestContext { parts, request, .. } = context;
-        let pass = |pass: Pass| Ok(Route::Upstream(Verdict::free(pass)));
-        let pass_limited = |pass: Pass| Ok(Route::Upstream(Verdict::limited(pass, request)));
+        let pass = |pass: Pass| Route::Upstream(Verdict::free(pass));
+        let pass_limited = |pass: Pass| Route::Upstream(Verdict::limited(pass, request));
         let family = self.mirrors.family(&request.resource);
         let Some(MirrorChoice { id, format }) = request.choose_mirror(parts, family) else {
             return pass(unserved_encoding(parts));
@@ -117,8 +116,8 @@ impl Proxy {
             if request.kind_facts().has_optional_mirror {
                 return pass(Pass::Loading);
             }
-            if let Some(permit) = Box::pin(self.wait_for_load(context, &id, &mut states)).await? {
-                return Ok(Route::Upstream(Verdict::admitted(Pass::Loading, permit)));
+            if let Some(verdict) = Box::pin(self.wait_for_load(context, &id, &mut states)).await {
+                return Route::Upstream(verdict);
             }
             state = states.borrow().clone();
         }
@@ -127,7 +126,7 @@ impl Proxy {
                 return pass_limited(Pass::StaleMirror);
             }
             MirrorState::Ready(mirror) => mirror,
-            MirrorState::Refused => return Ok(Route::Upstream(self.pass_refused(request, &id))),
+            MirrorState::Refused => return Route::Upstream(self.pass_refused(request, &id)),
             // Negotiate again: if upstream has refused protobuf, the client may accept JSON.
             MirrorState::Loading | MirrorState::Over if self.mirrors.family(&request.resource) != family => {
                 return Box::pin(self.route(context)).await;
@@ -142,7 +141,7 @@ impl Proxy {
             request.negotiate(parts, actual_family)
         };
         match format.filter(|format| format.representation == id.representation) {
-            Some(format) => Ok(Route::Mirror { mirror, in_use, format }),
+            Some(format) => Route::Mirror { mirror, in_use, format },
             None => pass(Pass::Encoding),
         }
     }

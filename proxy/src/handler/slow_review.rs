@@ -23,7 +23,7 @@ use weir_core::interest::{Interest, Scope};
 use weir_core::options::WatchIntent;
 
 use super::outcome::Outcome;
-use super::verdict::{Access, Admission};
+use super::verdict::{Access, Admission, Verdict};
 use super::{Proxy, RequestContext};
 use crate::auth::{NoPermit, SlowReview};
 use crate::flow_control::fallback::{ListKey, ListSize};
@@ -52,8 +52,8 @@ impl Proxy {
             } else {
                 Admission::PresumedLarge
             };
-            let pass = Pass::SlowReview;
-            self.fall_back(context, Access::Missing(NoPermit::Undecided), pass, admission).await
+            let verdict = Verdict::Pass(Pass::SlowReview, admission);
+            self.conclude(context, Access::Missing(NoPermit::Undecided), verdict).await
         };
         match Box::pin(fall_back).await {
             Ok(outcome @ Outcome::Delegate(_)) => outcome,

@@ -1,18 +1,23 @@
-//! The result of each step of a read: a response, or the reason to pass the read through.
+//! The result of each step of a read: a response, the reason to pass the read through, or a rejection.
 
 use http::Response;
+use http::request::Parts;
 
 use crate::auth::{NoPermit, Permit};
+use crate::flow_control::Rejection;
 use crate::flow_control::fallback::{FallbackPermit, ListSize};
 use crate::pass::{Pass, PassReason};
 use crate::request::{ReadKind, ReadRequest};
 use crate::response::body::ProxyBody;
+use crate::response::status;
 
 /// The decision of one step of a read.
 pub(super) enum Verdict {
     Respond(Box<Response<ProxyBody>>),
     /// No mirror serves the read. `Proxy::fall_back` does the rest.
     Pass(Pass, Admission),
+    /// No mirror serves the read, and a limit keeps it from being passed through. The response is its 429.
+    Reject(Pass, Box<Response<ProxyBody>>),
 }
 
 /// The need of a passed read for a permit of the fallback limiter.
@@ -54,6 +59,10 @@ impl Verdict {
         Self::admitted(Pass::DirectRead, permit)
     }
 
+    pub(super) fn rejected(pass: Pass, rejection: Rejection, parts: &Parts) -> Self {
+        Self::Reject(pass, Box::new(status::error_response(parts, &rejection.into())))
+    }
+
     /// For a read that a ready mirror has declined.
     pub(super) fn declined(pass: Pass, request: &ReadRequest, size: ListSize) -> Self {
         let is_limited = match pass.reason() {
@@ -62,5 +71,15 @@ impl Verdict {
             _ => false,
         };
         Self::Pass(pass, if is_limited { Admission::Limited(size) } else { Admission::Free })
+    }
+
+    /// Passes a read through at once if it was to be rejected, or to wait for a permit.
+    pub(super) fn without_limits(self) -> Self {
+        match self {
+            Self::Reject(pass, _) | Self::Pass(pass, Admission::Limited(_) | Admission::PresumedLarge) => {
+                Self::free(pass)
+            }
+            Self::Respond(_) | Self::Pass(_, Admission::Free | Admission::Admitted(_)) => self,
+        }
     }
 }

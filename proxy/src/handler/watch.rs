@@ -11,8 +11,8 @@ use weir_core::{ResourceVersion, Status};
 
 use super::buffers::open_reserved;
 use crate::drain::Drain;
-use crate::flow_control::RequestGuard;
 use crate::flow_control::fallback::FallbackPermit;
+use crate::flow_control::{Rejection, RequestGuard};
 use crate::freshness::upstream_list::UpstreamListSource;
 use crate::freshness::{self, Fresh, NotFresh, ProofFallback, Proved};
 use crate::hub::follow::HubFollower;
@@ -35,6 +35,8 @@ pub(crate) enum WatchOutcome {
     Over,
     /// Pass the request through.
     Pass(Pass),
+    /// The proof is late, and a limit keeps the initial events from being read upstream.
+    Rejected(Rejection),
     /// Send this error as a watch event, where clients expect it, and end the stream.
     Failed(Status),
 }

@@ -191,6 +191,37 @@ async fn passed_reads_bypass_the_fallback_limiter() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_watch_is_passed_at_the_limits_on_selectors_and_on_memory() {
+    let world = start(1320, Topology::OneProcess, |settings| settings.limits.per_client.interests = 1).await;
+    let watch = async |job| world.client.open(&format!("{}&watch=1&resourceVersion=0", of_job(job))).await;
+    let _first = watch(0).await;
+    assert_eq!((watch(1).await.code, world.passed_for(Pass::TooManySelectors)), (200, 1));
+    for _ in 0..2 {
+        world.exhaust_memory(None);
+    }
+    assert_eq!((watch(0).await.code, world.passed_for(Pass::MemoryPressure)), (200, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn upstream_authorizes_the_lists_that_a_full_review_queue_rejects_for_other_kinds() {
+    let names = || (0..300).map(|number| format!("stranger-{number}"));
+    for (path, expected) in [(EVENTS, &[403][..]), ("/api/v1/configmaps", &[403, 429])] {
+        let world = start(1321, Topology::OneProcess, |settings| {
+            settings.mirrors.push("configmaps");
+            settings.sim.users.extend(names().map(|name| (name.clone(), User::named(&name))));
+        })
+        .await;
+        world.hold_reviews(true);
+        let list =
+            async |name: String| world.client.with_new_connection().with_token(&name).get(path).await.code;
+        let mut codes = join_all(names().map(list)).await;
+        codes.sort_unstable();
+        codes.dedup();
+        assert_eq!(codes, expected, "{path}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn reads_are_passed_without_the_permission() {
     for topology in Topology::BOTH {
         let world = start(1307, topology, |settings| settings.mirrors = Vec::new()).await;

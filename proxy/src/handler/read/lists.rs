@@ -69,7 +69,7 @@ impl MirrorRead<'_> {
         };
         match self.list_from_mirror(scope, &intent, ProofFallback::None).await {
             Ok(verdict @ Verdict::Respond(_)) => Ok(verdict),
-            _ => Err(rejection.into()),
+            _ => Ok(self.reject(pass, rejection)),
         }
     }
 

@@ -5,7 +5,6 @@
 //! for the memory.
 
 use tokio::time::{sleep, sleep_until};
-use weir_core::Status;
 use weir_core::options::{Freshness, ListAt, ListIntent};
 
 use super::MirrorRead;
@@ -18,29 +17,29 @@ use crate::pass::Pass;
 
 impl MirrorRead<'_> {
     /// Resolves if the read gets a fallback permit, or runs out of time, while it waits for memory.
-    pub(super) async fn pass_without_memory(&self, scope: &ReadScope) -> Result<Verdict, Status> {
+    pub(super) async fn pass_without_memory(&self, scope: &ReadScope) -> Verdict {
         loop {
             self.context.guard.until_reserving().await;
             let verdict = Box::pin(self.pass_after_delay(scope)).await;
             if self.context.guard.is_reserving() {
-                return Ok(verdict?);
+                return verdict;
             }
         }
     }
 
-    async fn pass_after_delay(&self, scope: &ReadScope) -> Result<Verdict, Rejection> {
+    async fn pass_after_delay(&self, scope: &ReadScope) -> Verdict {
         let deadline = self.context.wait_deadline();
         sleep(self.proxy.options.passthrough_delay).await;
         if self.mirror.kind_facts().has_optional_mirror {
-            return Ok(Verdict::free(Pass::NoListMemory));
+            return Verdict::free(Pass::NoListMemory);
         }
         if !self.proxy.needs_mirror(self.context).await
             && let Ok(permit) = self.queue_for_permit(scope).await
         {
-            return Ok(Verdict::admitted(Pass::NoListMemory, permit));
+            return Verdict::admitted(Pass::NoListMemory, permit);
         }
         sleep_until(deadline).await;
-        Err(self.proxy.flow_control.fallback.reject_list())
+        self.reject(Pass::NoListMemory, self.proxy.flow_control.fallback.reject_list())
     }
 
     async fn queue_for_permit(&self, scope: &ReadScope) -> Result<FallbackPermit, Rejection> {

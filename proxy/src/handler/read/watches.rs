@@ -38,11 +38,8 @@ impl MirrorRead<'_> {
     pub(super) async fn watch(&self, scope: &ReadScope, options: &ListOptions) -> Result<Verdict, Status> {
         let RequestContext { parts, request, guard, .. } = self.context;
         let interest = &scope.interest;
-        match guard.register_interest(parts, &request.resource, interest) {
-            Err(_) if self.mirror.kind_facts().has_unlimited_passthrough => {
-                return Ok(Verdict::free(Pass::TooManySelectors));
-            }
-            registered => registered?,
+        if let Err(rejection) = guard.register_interest(parts, &request.resource, interest) {
+            return Ok(self.reject(Pass::TooManySelectors, rejection));
         }
         let request = WatchRequest { mirror: &self.mirror, interest, options, drain: &self.proxy.drain };
         let mut outcome = match self.start_directly(scope, &request).await {
@@ -59,7 +56,11 @@ impl MirrorRead<'_> {
                 biased;
                 outcome = Box::pin(self.start_once_loaded(scope, &request)) => outcome?,
                 permit = Box::pin(self.proxy.permit_while_loading(self.context, &self.mirror.spec().id)) => {
-                    return Ok(Verdict::admitted(self.with_missing_shard(Pass::Loading), permit?));
+                    let pass = self.with_missing_shard(Pass::Loading);
+                    return Ok(match permit {
+                        Ok(permit) => Verdict::admitted(pass, permit),
+                        Err(rejection) => self.reject(pass, rejection),
+                    });
                 }
             };
         }
@@ -78,7 +79,7 @@ impl MirrorRead<'_> {
         Ok(self.verdict_of(outcome, scope, options).await)
     }
 
-    /// Builds the response of a watch, unless it is passed through.
+    /// Builds the response of a watch, unless it is passed through or rejected.
     async fn verdict_of(&self, outcome: WatchOutcome, scope: &ReadScope, options: &ListOptions) -> Verdict {
         let RequestContext { parts, guard, .. } = self.context;
         let mut is_compressed = false;
@@ -103,6 +104,7 @@ impl MirrorRead<'_> {
             WatchOutcome::Pass(pass) => {
                 return Verdict::declined(pass, self.context.request, ListSize::Small);
             }
+            WatchOutcome::Rejected(rejection) => return self.reject(Pass::Freshness, rejection),
         };
         let shard = scope.interest.shard.as_ref().map(ToString::to_string);
         let body = self.limit_to_permit(body, &scope.interest);
@@ -197,7 +199,7 @@ impl MirrorRead<'_> {
         };
         match (request.start(ProofFallback::None, transfer, self.context.guard).await?, rejection) {
             (outcome @ WatchOutcome::Served(..), _) => Ok(outcome),
-            (_, Some(rejection)) => Err(rejection.into()),
+            (_, Some(rejection)) => Ok(WatchOutcome::Rejected(rejection)),
             // Upstream has refused the list, as for a caller who may only watch.
             (_, None) => Ok(WatchOutcome::Pass(Pass::Freshness)),
         }
