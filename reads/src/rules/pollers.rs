@@ -66,8 +66,11 @@ impl Pollers {
     }
 
     /// Records the end of a wait that took so long.
+    ///
+    /// If the reader was evicted during the wait and its key has returned, this ends a wait of the new reader early, and
+    /// that wait's own end is ignored. So a few reads may go upstream instead of waiting, or the reverse. A reader never
+    /// counts more waits than are under way, so its count returns to zero.
     pub fn end_wait(&mut self, key: u64, waited: Duration) {
-        // The reader may have been evicted during the wait.
         let Some(reader) = self.0.peek_mut(&key).filter(|reader| reader.waiting > 0) else { return };
         reader.waiting -= 1;
         if reader.has_shared {
@@ -133,14 +136,33 @@ mod tests {
         }
     }
 
-    #[test]
-    fn a_wait_that_outlasts_its_reader_earns_nothing() {
+    /// Pollers that have evicted the reader 0 during its wait.
+    fn with_evicted_wait(now: Instant) -> Pollers {
         let mut pollers = Pollers::default();
-        let now = Instant::now();
         assert_eq!([(); 3].map(|()| pollers.record(0, now)), [false, false, true]);
         for key in 1..=MAX_READERS.get() as u64 {
             pollers.record(key, now);
         }
+        pollers
+    }
+
+    #[test]
+    fn a_wait_that_outlasts_its_reader_ends_one_wait_of_the_next_reader() {
+        let now = Instant::now();
+        let mut pollers = with_evicted_wait(now);
+        let direct_reads = |pollers: &mut Pollers| (0..100).take_while(|_| !pollers.record(0, now)).count();
+        assert_eq!(direct_reads(&mut pollers), 2);
+        pollers.end_wait(0, SECOND);
+        pollers.end_wait(0, SECOND);
+        assert_eq!(direct_reads(&mut pollers), 2, "the credit of one useless wait");
+        pollers.end_wait(0, SECOND);
+        assert_eq!(direct_reads(&mut pollers), 8, "no wait was left to share the last one");
+    }
+
+    #[test]
+    fn a_wait_that_outlasts_its_reader_earns_nothing_if_the_next_reader_does_not_wait() {
+        let now = Instant::now();
+        let mut pollers = with_evicted_wait(now);
         assert_eq!([(); 2].map(|()| pollers.record(0, now)), [false, false]);
         pollers.end_wait(0, SECOND);
         assert!(pollers.record(0, now));
