@@ -113,7 +113,17 @@ struct VersionError {
     source: NumberError,
 }
 
-impl ListIntent {}
+impl WatchIntent {
+    /// The list that finds the state from which the watch starts. `None` if it resumes from a resourceVersion.
+    pub fn initial_list(self) -> Option<ListIntent> {
+        let (freshness, limit) = match self {
+            Self::State { freshness, .. } => (freshness, None),
+            Self::Changes { freshness } => (freshness, PageLimit::new(1)),
+            Self::After(_) => return None,
+        };
+        Some(ListIntent { at: ListAt::Latest(freshness), limit })
+    }
+}
 
 impl ListOptions {
     /// Whether the request is a watch.

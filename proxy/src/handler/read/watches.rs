@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use tokio::time::{sleep, timeout};
 use weir_core::Status;
-use weir_core::options::{Freshness, ListAt, ListIntent, ListOptions, PageLimit, WatchIntent};
+use weir_core::options::{Freshness, ListAt, ListIntent, ListOptions};
 use weir_core::selector::FieldSelector;
 
 use super::MirrorRead;
@@ -127,15 +127,11 @@ impl MirrorRead<'_> {
     /// Starts a watch from a direct list. `None` if it needs none, may not have one, or upstream refuses the list,
     /// as for a caller who may only watch.
     async fn start_directly(&self, scope: &ReadScope, request: &WatchRequest<'_>) -> Option<WatchOutcome> {
-        let (freshness, limit) = match request.options.watch_intent().ok()? {
-            WatchIntent::State { freshness, .. } => (freshness, None),
-            WatchIntent::Changes { freshness } => (freshness, PageLimit::new(1)),
-            WatchIntent::After(_) => return None,
-        };
+        let list = request.options.watch_intent().ok()?.initial_list()?;
         if request.has_unknown_columns() || !self.can_continue_upstream_list() {
             return None;
         }
-        let permit = self.direct_permit(scope, &ListIntent { at: ListAt::Latest(freshness), limit }).await?;
+        let permit = self.direct_permit(scope, &list).await?;
         let started = Box::pin(request.start_from_upstream(self.upstream_list(scope), permit));
         timeout(PROOF_TIMEOUT.min(self.context.time_left() / 2), started).await.ok()?.ok()?
     }
