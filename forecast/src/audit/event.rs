@@ -132,7 +132,7 @@ fn route(read: &ReadRequest, resource: &GroupResource, reason: Option<PassReason
     }
 }
 
-pub(super) fn is_consistent(read: &ReadRequest) -> bool {
+fn is_consistent(read: &ReadRequest) -> bool {
     ["resourceVersion", "continue"].into_iter().all(|name| read.query.get(name).is_none_or(str::is_empty))
 }
 

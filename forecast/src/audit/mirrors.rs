@@ -6,7 +6,7 @@ use std::collections::HashSet;
 
 use weir_reads::rules::{Demand, RecentDemand};
 
-use super::timeline::Timeline;
+use super::timeline::{Timeline, dedup_watches};
 
 /// A list or watch that counts towards a mirror. Its client and watch are hashes.
 #[derive(Clone, Copy, Debug)]
@@ -52,9 +52,7 @@ impl Mirrors {
     pub(super) fn replay(&self) -> Started {
         let mut resources = self.started.clone();
         for (resource, mut reads) in self.reads.by_resource() {
-            let mut watches = HashSet::new();
-            reads
-                .retain(|(received, read)| read.watch.is_none_or(|watch| watches.insert((*received, watch))));
+            dedup_watches(&mut reads, |read| read.watch);
             let mut recent = RecentDemand::default();
             if reads
                 .iter()

@@ -1,5 +1,8 @@
 //! Replays the lists of Events through weir's rules for [`Fleets`] and [`Pollers`], whose consistent lists a mirror serves.
 //!
+//! A watch that does not resume counts as its initial list, as in the proxy. The mirror is taken to have reached every
+//! resourceVersion that a read names.
+//!
 //! The rules need three facts that a log does not state:
 //!
 //! * A namespace's size follows from the rate at which its Events are created. If the log has no such creation in any
@@ -12,16 +15,16 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use weir_core::fnv1a64;
-use weir_reads::request::ReadRequest;
+use weir_core::options::{Freshness, ListAt, ListScope};
 use weir_reads::rules::{Fleets, MAX_DIRECT_OBJECTS, NEXT_EVENT_WAIT, Pollers, Reader};
 
-use super::event::{Event, is_consistent};
-use super::timeline::{Timeline, parse_time};
+use super::event::Event;
+use super::timeline::{Timeline, dedup_watches, parse_time};
 
 /// The default of kube-apiserver's `--event-ttl`.
 const EVENT_TTL: Duration = Duration::from_secs(60 * 60);
 
-/// A list of Events. Its row, reader and namespace are hashes.
+/// A list of Events, or the initial list of a watch. Its row, reader, namespace and watch are hashes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct EventList {
     row: u64,
@@ -29,7 +32,10 @@ pub(super) struct EventList {
     /// The namespace of a list of all namespaces is the empty one.
     namespace: u64,
     kind: ListKind,
-    completed: Option<Instant>,
+    /// Equal for the two stages of a watch. `None` for a list.
+    watch: Option<u64>,
+    /// The end of a list, or the start of a watch's response.
+    answered: Option<Instant>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,19 +64,28 @@ pub(super) struct EventTraffic {
 }
 
 impl EventList {
-    /// `None` if the rules ignore such a list.
-    pub(super) fn new(event: &Event, read: &ReadRequest, row: u64, reader: Reader) -> Option<Self> {
-        let option = |name| read.query.get(name).unwrap_or_default();
-        let kind = if is_consistent(read) {
-            let is_by_name = !read.info.namespace.is_empty() && !read.info.name.is_empty();
-            if is_by_name { ListKind::ByName } else { ListKind::Consistent }
-        } else if matches!(option("resourceVersion"), "" | "0") || option("resourceVersionMatch") == "Exact" {
-            return None;
-        } else {
-            ListKind::NotOlderThan
+    /// `None` if the rules ignore such a read.
+    pub(super) fn new(event: &Event, row: u64, reader: Reader, watch: Option<u64>) -> Option<Self> {
+        let read = event.read().filter(|read| !read.has_shard_selector())?;
+        let options = read.valid_options()?;
+        let is_by_name = !read.info.namespace.is_empty() && !read.info.name.is_empty();
+        let scope = if is_by_name { ListScope::Object } else { ListScope::Collection };
+        let intent = match watch {
+            Some(_) => options.watch_intent().ok()?.initial_list()?,
+            None => options.list_intent(scope).ok()?,
+        };
+        let kind = match intent.at {
+            ListAt::Latest(Freshness::Consistent) if is_by_name => ListKind::ByName,
+            ListAt::Latest(Freshness::Consistent) => ListKind::Consistent,
+            ListAt::Latest(Freshness::NotOlderThan(_)) => ListKind::NotOlderThan,
+            ListAt::Latest(Freshness::Any) | ListAt::Exact(_) | ListAt::Stored(_) | ListAt::Continue(_) => {
+                return None;
+            }
         };
         let namespace = fnv1a64(read.info.namespace.as_bytes());
-        Some(Self { row, reader, namespace, kind, completed: parse_time(&event.stage_time) })
+        let is_end_of_watch = watch.is_some() && event.stage != "ResponseStarted";
+        let answered = parse_time(&event.stage_time).filter(|_| !is_end_of_watch);
+        Some(Self { row, reader, namespace, kind, watch, answered })
     }
 
     /// The user and the namespace, by which weir tells pollers apart.
@@ -83,7 +98,7 @@ impl Wait<'_> {
     /// Whether a list that arrives at `now` would find this wait under way.
     fn is_shared_by(&self, next: &EventList, now: Instant) -> bool {
         let is_concurrent =
-            next.reader.member != self.list.reader.member || self.list.completed.is_some_and(|end| now < end);
+            next.reader.member != self.list.reader.member || self.list.answered.is_some_and(|end| now < end);
         is_concurrent && now < self.started + self.length
     }
 }
@@ -104,7 +119,10 @@ impl EventTraffic {
         writes.sort_unstable();
         let span = self.span();
         let mut counts = HashMap::new();
-        for (_, lists) in self.lists.by_resource() {
+        for (_, mut lists) in self.lists.by_resource() {
+            // Of the stages of a watch, the one that tells when it was answered is kept.
+            lists.sort_by_key(|(received, list)| (*received, list.answered.is_none()));
+            dedup_watches(&mut lists, |list| list.watch);
             let mut fleets = Fleets::default();
             let mut replay =
                 PollerReplay { pollers: Pollers::default(), waits: HashMap::new(), writes: &writes };

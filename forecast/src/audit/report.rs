@@ -256,7 +256,7 @@ fn warnings(tally: &Tally, started: &Started) -> Vec<String> {
     }
     if tally.event_traffic.lists.unplaced > 0 {
         warnings.push(format!(
-            "Lists of Events that may count as passed because they have no time, or are beyond the first \
+            "Lists and watches of Events that the replay of pollers omits because they have no time, or are beyond the first \
              {MAX_ENTRIES}: {}.",
             tally.event_traffic.lists.unplaced
         ));

@@ -103,27 +103,32 @@ impl Tally {
             _ => Demand::of(&read),
         });
         let Some(demand) = demand else { return };
-        let watch = (forecast.verb == "watch")
-            .then(|| self.rows.hasher().hash_one((&event.id, &event.user, &event.uri)));
+        let watch = self.watch_of(event);
         let client = self.client_of(event);
         self.mirrors.add(key, &event.received, DemandingRead { demand, client, watch });
     }
 
-    /// Keeps a list that may share a proof, or that shows its user to be a poller.
+    /// Keeps a list, or the initial list of a watch of Events, that may share a proof, or that shows its user to be a poller.
     fn keep_list(&mut self, event: &Event, row: &Row, resource: &GroupResource) {
         let Forecast { verb, outcome, outcome_if_shared, .. } = row.forecast;
-        let is_event_list = resource.is_events() && verb == "list" && outcome_if_shared == Outcome::Mirror;
+        let is_event_list = resource.is_events() && verb != "get" && outcome_if_shared == Outcome::Mirror;
         if !is_event_list && outcome == outcome_if_shared {
             return;
         }
         let key = self.key_of(resource);
         let reader = Reader { group: self.rows.hasher().hash_one(&row.user), member: self.client_of(event) };
         let row = self.rows.hasher().hash_one(row);
+        let watch = self.watch_of(event);
         if !is_event_list {
             self.small_lists.add(key, &event.received, SmallList { row, reader });
-        } else if let Some(list) = event.read().and_then(|read| EventList::new(event, &read, row, reader)) {
+        } else if let Some(list) = EventList::new(event, row, reader, watch) {
             self.event_traffic.lists.add(key, &event.received, list);
         }
+    }
+
+    /// A hash that is equal for the two stages of a watch. `None` for another verb.
+    fn watch_of(&self, event: &Event) -> Option<u64> {
+        (event.verb == "watch").then(|| self.rows.hasher().hash_one((&event.id, &event.user, &event.uri)))
     }
 
     /// weir tells clients apart by their credential and address.

@@ -364,20 +364,60 @@ fn a_poller_of_events_is_served_while_writes_end_its_waits_soon() {
 }
 
 #[test]
-fn a_list_of_events_with_a_resource_version_shows_a_poller_unless_that_is_0() {
-    let served = |version: u8| {
-        let poll = event(
-            SHOP,
-            "list",
-            &format!("{JOB_EVENTS}?resourceVersion={version}&resourceVersionMatch=NotOlderThan"),
-        );
-        served_event_lists(
-            1_000,
-            |number| if number % 2 == 0 { poll.clone() } else { list_of_job_events(number) },
-            &[],
-        )
+fn only_a_not_older_than_read_of_events_is_a_poll() {
+    let streaming = "watch=true&sendInitialEvents=true&resourceVersionMatch=NotOlderThan";
+    for (verb, query, is_poll) in [
+        ("list", "resourceVersion=7&resourceVersionMatch=NotOlderThan&limit=500", true),
+        ("list", "resourceVersion=7", true),
+        ("watch", &format!("resourceVersion=7&{streaming}"), true),
+        ("list", "resourceVersion=7&limit=500", false),
+        ("list", "resourceVersion=7&limit=500&fieldSelector=metadata.name%3Da", false),
+        ("list", "resourceVersion=7&resourceVersionMatch=Exact", false),
+        ("list", "resourceVersion=0&resourceVersionMatch=NotOlderThan", false),
+        ("watch", "resourceVersion=7&watch=true", false),
+        ("watch", "resourceVersion=0&watch=true", false),
+    ] {
+        let other = event(SHOP, verb, &format!("{JOB_EVENTS}?{query}"));
+        let read = |number| if number % 2 == 0 { other.clone() } else { list_of_job_events(number) };
+        assert_eq!(served_event_lists(1_000, read, &[]), 50 + if is_poll { 49 } else { 4 }, "{query}");
+    }
+}
+
+#[test]
+fn a_watch_of_events_without_a_resource_version_is_one_consistent_read() {
+    let served_lists = |before_list_millis: &[i64], stages: &[&str]| {
+        let mut others = Vec::new();
+        for list in 1..100 {
+            for received in before_list_millis.iter().map(|before| list * 12_000 - before) {
+                let watch = at(received, watch(SHOP, JOB_EVENTS));
+                others.extend(stages.iter().map(|stage| with(watch.clone(), "stage", json!(stage))));
+                others.push(at(received + 100, event("kubelet", "create", JOB_EVENTS)));
+            }
+            others.push(at(list * 12_000 + 100, event("kubelet", "create", JOB_EVENTS)));
+        }
+        served_event_lists(12_000, list_of_job_events, &others) - 99 * before_list_millis.len() as u64
     };
-    assert_eq!([served(7), served(0)], [50 + 49, 50 + 4]);
+    let both = ["ResponseComplete", "ResponseStarted"];
+    for stages in [&both[..], &both[..1], &both[1..]] {
+        assert_eq!(served_lists(&[1_000, 500], stages), 99, "each list is the third read: {stages:?}");
+        assert_eq!(served_lists(&[500], stages), 0, "each list is the second read: {stages:?}");
+    }
+}
+
+#[test]
+fn a_list_shares_the_wait_of_a_watch_only_before_its_response_starts() {
+    let served_lists = |list_after_millis: i64| {
+        let pair = |second: i64| {
+            let started = at(second * 1_000, watch(SHOP, JOB_EVENTS));
+            [
+                with(started.clone(), "stageTimestamp", json!("1970-01-01T01:00:00Z")),
+                with(started, "stage", json!("ResponseStarted")),
+                at(second * 1_000 + list_after_millis, list_of_job_events(0)),
+            ]
+        };
+        report_of(&(0..50).flat_map(pair).collect::<Vec<_>>()).event_reads.served - 50
+    };
+    assert_eq!([served_lists(40), served_lists(60)], [49, 2]);
 }
 
 #[test]

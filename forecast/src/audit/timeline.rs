@@ -1,6 +1,6 @@
 //! Keeps reads until all logs are read, since files and lines come in any order, and then sorts them for a replay.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::LazyLock;
 use std::time::Duration;
 
@@ -16,6 +16,12 @@ static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
 /// A log's timestamp on the clock of the replay.
 pub(super) fn parse_time(text: &str) -> Option<Instant> {
     EPOCH.checked_add(Duration::try_from(text.parse::<Timestamp>().ok()?.as_duration()).ok()?)
+}
+
+/// Keeps only the first entry of each watch, which a log has at two stages. `watch` is equal for both, and `None` for a list.
+pub(super) fn dedup_watches<T>(reads: &mut Vec<(Instant, &T)>, watch: impl Fn(&T) -> Option<u64>) {
+    let mut seen = HashSet::new();
+    reads.retain(|(received, read)| watch(read).is_none_or(|watch| seen.insert((*received, watch))));
 }
 
 /// Requests with their times, by a hash of their resource.
