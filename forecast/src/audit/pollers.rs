@@ -9,6 +9,7 @@
 //!   namespace, all are taken to be large.
 //! * A wait for a proof lasts until the next write of an Event, and at most [`NEXT_EVENT_WAIT`].
 //! * A client whose list has ended before its next one is taken to send one after another, so they share no wait.
+//!   If the log lacks that end, as GKE's does, only lists of the same instant are known to overlap.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -97,8 +98,8 @@ impl EventList {
 impl Wait<'_> {
     /// Whether a list that arrives at `now` would find this wait under way.
     fn is_shared_by(&self, next: &EventList, now: Instant) -> bool {
-        let is_concurrent =
-            next.reader.member != self.list.reader.member || self.list.answered.is_some_and(|end| now < end);
+        let overlaps = self.list.answered.map_or(now == self.started, |answered| now < answered);
+        let is_concurrent = overlaps || next.reader.member != self.list.reader.member;
         is_concurrent && now < self.started + self.length
     }
 }

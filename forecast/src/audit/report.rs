@@ -275,7 +275,11 @@ fn warnings(tally: &Tally, started: &Started) -> Vec<String> {
         warnings.push(format!("Copies are recognized only for the first {MAX_REMEMBERED} events."));
     }
     if tally.has_gke_events {
-        warnings.push("GKE logs no query and no HTTP status. All gets count as passed.".to_owned());
+        warnings.push(
+            "GKE logs no query, no HTTP status and no duration. All gets count as passed. A user's lists of Events count as \
+             concurrent only if their times are equal, so mirrors may serve far more of a job runner's lists."
+                .to_owned(),
+        );
     }
     warnings
 }

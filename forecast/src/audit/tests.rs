@@ -459,14 +459,19 @@ fn a_reader_of_events_outside_the_cluster_is_the_next_step_but_the_control_plane
 }
 
 #[test]
-fn entries_of_gke_have_the_times_of_pollers() {
+fn lists_of_events_from_gke_are_concurrent_only_at_the_same_instant() {
     let entry = |second: u8| {
         json!({"timestamp": format!("2026-01-05T10:00:{second}Z"), "protoPayload": {
             "methodName": "io.k8s.core.v1.events.list", "resourceName": "core/v1/namespaces/jobs/events",
             "authenticationInfo": {"principalEmail": SHOP},
         }})
     };
-    assert_eq!(report_of(&(10..30).map(entry).collect::<Vec<_>>()).event_reads.served, 3);
+    let in_a_row = report_of(&(10..30).map(entry).collect::<Vec<_>>());
+    assert_eq!(in_a_row.event_reads.served, 3);
+    assert!(
+        in_a_row.warnings.iter().any(|line| line.starts_with("GKE") && line.contains("may serve far more"))
+    );
+    assert_eq!(report_of(&[10; 100].map(entry)).event_reads.served, 98);
 }
 
 #[test]
