@@ -59,7 +59,7 @@ struct Wait<'a> {
 #[derive(Debug, Default)]
 pub(super) struct EventTraffic {
     pub(super) lists: Timeline<EventList>,
-    writes: Timeline<()>,
+    pub(super) writes: Timeline<()>,
     /// The creations among `writes`, by the hash of their namespace. The empty namespace has them all.
     created: HashMap<u64, u64>,
 }
@@ -138,6 +138,12 @@ impl EventTraffic {
             }
         }
         counts
+    }
+
+    /// Whether the log has lists whose outcome depends on the writes of Events, but no such write.
+    pub(super) fn lacks_writes(&self) -> bool {
+        let depends_on_writes = |list: &EventList| list.kind == ListKind::Consistent && list.watch.is_none();
+        self.writes.times().next().is_none() && self.lists.requests().any(depends_on_writes)
     }
 
     /// The time from the first list or write to the last.

@@ -16,6 +16,7 @@ use weir_routing::install::is_label;
 
 use super::event::{Outcome, VERBS};
 use super::mirrors::Started;
+use super::pollers::EventTraffic;
 use super::tally::{KUBELETS, MAX_REMEMBERED, MAX_ROWS, OTHERS, Tally};
 use super::timeline::MAX_ENTRIES;
 use crate::EVENTS_GUIDE;
@@ -254,13 +255,7 @@ fn warnings(tally: &Tally, started: &Started) -> Vec<String> {
             tally.small_lists.unplaced
         ));
     }
-    if tally.event_traffic.lists.unplaced > 0 {
-        warnings.push(format!(
-            "Lists and watches of Events that the replay of pollers omits because they have no time, or are beyond the first \
-             {MAX_ENTRIES}: {}.",
-            tally.event_traffic.lists.unplaced
-        ));
-    }
+    warnings.extend(event_warnings(&tally.event_traffic));
     if started.unknown > 0 {
         warnings.push(format!(
             "Resources that may lack a mirror only because their reads have no time, or are beyond the first \
@@ -280,6 +275,25 @@ fn warnings(tally: &Tally, started: &Started) -> Vec<String> {
              concurrent only if their times are equal, so mirrors may serve far more of a job runner's lists."
                 .to_owned(),
         );
+    }
+    warnings
+}
+
+fn event_warnings(traffic: &EventTraffic) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if traffic.lacks_writes() {
+        warnings.push(
+            "The log has no writes of Events, so it cannot tell which consistent lists of Events mirrors would serve. A job \
+             runner may look unserved. The audit policy must record create, update and patch of Events."
+                .to_owned(),
+        );
+    }
+    let unplaced = traffic.lists.unplaced + traffic.writes.unplaced;
+    if unplaced > 0 {
+        warnings.push(format!(
+            "Lists of Events may count as passed because of reads or writes of Events that have no time, or are beyond \
+             the first {MAX_ENTRIES}. Such log entries: {unplaced}."
+        ));
     }
     warnings
 }

@@ -349,6 +349,7 @@ fn a_poller_of_events_is_served_while_writes_end_its_waits_soon() {
         98,
         "the first two are no polling yet"
     );
+    assert_eq!(served_event_lists(3_000, list_of_job_events, &[]), 4, "without writes every wait is long");
     assert_eq!(served_event_lists(6_000, list_of_job_events, &creations(JOB_EVENTS, 6_000)), 0, "too slow");
     let of_people = |number| event(&format!("person-{number}"), "list", JOB_EVENTS);
     assert_eq!(served_event_lists(3_000, of_people, &writes), 0);
@@ -361,6 +362,19 @@ fn a_poller_of_events_is_served_while_writes_end_its_waits_soon() {
         served_event_lists(3_000, list_of_job_events, &[&elsewhere[..], &writes[..count]].concat())
     };
     assert_eq!([with_own(16), with_own(17)], [0, 98]);
+}
+
+#[test]
+fn consistent_lists_of_events_without_logged_writes_cause_a_warning() {
+    let is_warned = |log: &[Value], text: &str| text::render(&report_of(log)).contains(text);
+    let no_writes = "The log has no writes of Events";
+    let list = at(0, list_of_job_events(0));
+    let write = event("kubelet", "patch", &format!("{JOB_EVENTS}/a"));
+    assert!(is_warned(&[list.clone(), at(100, event("kubelet", "create", PODS))], no_writes));
+    assert!(!is_warned(&[list.clone(), at(100, write.clone())], no_writes));
+    let poll = event(SHOP, "list", &format!("{JOB_EVENTS}?resourceVersion=7"));
+    assert!(!is_warned(&[at(0, poll), at(0, watch(SHOP, JOB_EVENTS))], no_writes), "both are served anyway");
+    assert!(is_warned(&[list, write], "writes of Events that have no time"));
 }
 
 #[test]
