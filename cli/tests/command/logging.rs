@@ -23,6 +23,11 @@ const AGENT: &str = "agent\u{9b}31m\u{202e} \"x\"";
 
 /// Runs `weir serve` with `flags` for one list. Returns the response's body and the log.
 async fn log_of_one_list(name: &str, flags: &[&str]) -> (Bytes, String) {
+    // weir does not know the further parameter.
+    log_of_one_get(name, flags, LIST, "passed; options").await
+}
+
+async fn log_of_one_get(name: &str, flags: &[&str], uri: &str, answered_by: &str) -> (Bytes, String) {
     let cluster = Cluster::start(name).await;
     let kubeconfig = cluster.kubeconfig();
     let common = ["--kubeconfig", &kubeconfig, "--mirror", "configmaps", "--drain", "0s"];
@@ -32,14 +37,13 @@ async fn log_of_one_list(name: &str, flags: &[&str]) -> (Bytes, String) {
     let lifecycle = Lifecycle::new();
     let origin = Origin::Kubeconfig { path: Some(running.directory.join("kubeconfig")), context: None };
     let weir = Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, &lifecycle).await.unwrap();
-    let request = Request::get(LIST)
+    let request = Request::get(uri)
         .header(AUTHORIZATION, format!("Bearer {READER}"))
         .header(USER_AGENT, HeaderValue::from_bytes(AGENT.as_bytes()).unwrap())
         .header("traceparent", format!("00-{TRACE_ID}-b7ad6b7169203331-01"));
     let response = weir.forward(request.body(RequestBody::default()).unwrap(), Affinity(0));
     let response = timeout(LIMIT, response).await.unwrap().unwrap();
-    // weir does not know the further parameter.
-    assert_eq!(response.headers()["weir-answered-by"], "passed; options");
+    assert_eq!(response.headers()["weir-answered-by"], answered_by);
     let body = timeout(LIMIT, response.into_body().collect()).await.unwrap().unwrap().to_bytes();
     lifecycle.stop(StopCause::Requested);
 
@@ -92,4 +96,14 @@ async fn the_text_format_quotes_client_text() {
 async fn no_request_is_logged_without_the_flag() {
     let (_, log) = log_of_one_list("access-off", &["--log-level", "info"]).await;
     assert!(log.contains(" INFO ") && !log.contains("weir::access") && !log.contains("DEBUG"), "{log}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_filter_of_the_troubleshooting_guide_shows_an_unparsed_request() {
+    let guide = include_str!("../../../docs/guides/troubleshooting.md");
+    let filter = guide.split('`').find_map(|code| code.strip_prefix("--log-level ")).unwrap();
+    let flags = ["--log-level", filter];
+    let (_, log) =
+        log_of_one_get("guide-filter", &flags, "/api/v1/watch", "passed; not a read of objects").await;
+    assert!(log.contains("cannot parse the request"), "{log}");
 }
