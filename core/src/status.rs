@@ -86,9 +86,9 @@ impl Status {
         json::to_pretty_go_json(&tree::of_status(self))
     }
 
-    /// Encodes as YAML.
+    /// Encodes as YAML, with every string quoted. The values are kube-apiserver's, but the layout is not.
     pub fn to_yaml(&self) -> String {
-        yaml::of_document(&tree::of_status(self))
+        yaml::of_fields(&tree::fields_of(self))
     }
 
     /// Encodes as protobuf, including the envelope.

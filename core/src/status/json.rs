@@ -18,11 +18,15 @@ pub(super) fn to_pretty_go_json(node: &Node<'_>) -> String {
     escape_html(&serde_json::to_string_pretty(node).expect(ENCODING))
 }
 
-/// In JSON these characters occur only inside strings, so the whole text can be searched.
 fn escape_html(json: &str) -> String {
+    escape(json, |character| matches!(character, '<' | '>' | '&' | '\u{2028}' | '\u{2029}'))
+}
+
+/// Writes some characters as `\uXXXX`. They must be below U+10000, and occur only inside strings.
+pub(super) fn escape(json: &str, needs_escape: impl Fn(char) -> bool) -> String {
     let mut escaped = String::with_capacity(json.len());
     for character in json.chars() {
-        if matches!(character, '<' | '>' | '&' | '\u{2028}' | '\u{2029}') {
+        if needs_escape(character) {
             write!(escaped, "\\u{:04x}", u32::from(character)).expect("writing to a String cannot fail");
         } else {
             escaped.push(character);

@@ -1,4 +1,4 @@
-//! Tests that every Status encoding matches kube-apiserver's bytes.
+//! Tests that a Status has kube-apiserver's bytes in JSON and protobuf, and the same values in YAML.
 
 use serde_json::Value;
 
@@ -42,7 +42,7 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The data was recorded from kube-apiserver's serializers: one Status per line, in all encodings.
+/// The data was recorded from kube-apiserver's serializers: one Status per line, in JSON and protobuf.
 #[test]
 fn encodings_match_apiserver() {
     let mut count = 0;
@@ -53,13 +53,26 @@ fn encodings_match_apiserver() {
         assert_eq!(status.to_json(), recorded["json"].as_str().unwrap());
         assert_eq!(status.to_pretty_json(), recorded["pretty"].as_str().unwrap());
         assert_eq!(hex(&status.to_protobuf()), recorded["pb"].as_str().unwrap(), "{input}");
-        // kube-apiserver cannot encode control characters as YAML.
-        if let Some(yaml) = recorded["yaml"].as_str() {
-            assert_eq!(status.to_yaml(), yaml, "{input}");
-        }
+        let yaml: Value = serde_saphyr::from_str(&status.to_yaml()).expect(input);
+        assert_eq!(yaml, serde_json::from_str::<Value>(&status.to_json()).unwrap());
         count += 1;
     }
     assert!(count > 150, "only {count} recorded statuses");
+}
+
+#[test]
+fn yaml_quotes_strings_and_escapes_unprintable_characters() {
+    let yaml = Status::too_many_requests("no: #\n\u{7f}\u{85}é", 1).to_yaml();
+    let expected = r#"kind: "Status"
+apiVersion: "v1"
+metadata: {}
+status: "Failure"
+message: "no: #\n\u007f\u0085é"
+reason: "TooManyRequests"
+details: {"retryAfterSeconds":1}
+code: 429
+"#;
+    assert_eq!(yaml, expected);
 }
 
 #[test]

@@ -12,9 +12,13 @@ pub(super) enum Node<'a> {
 }
 
 pub(super) fn of_status(status: &Status) -> Node<'_> {
+    Node::Map(fields_of(status))
+}
+
+pub(super) fn fields_of(status: &Status) -> Vec<(&'static str, Node<'_>)> {
     let Status { code, reason, message, details, continue_token } = status;
     let metadata = map([text("continue", continue_token.as_deref().unwrap_or_default())]);
-    map([
+    let fields = [
         text("kind", "Status"),
         text("apiVersion", "v1"),
         Some(("metadata", metadata)),
@@ -23,7 +27,8 @@ pub(super) fn of_status(status: &Status) -> Node<'_> {
         text("reason", reason),
         details.as_ref().map(|details| ("details", of_details(details))),
         Some(("code", Node::Number((*code).into()))),
-    ])
+    ];
+    fields.into_iter().flatten().collect()
 }
 
 fn of_details(details: &Details) -> Node<'_> {

@@ -86,7 +86,6 @@ func token(text string) (result, error) {
 	return result{"key": key, "rv": rv}, nil
 }
 
-// status omits the encodings that fail: YAML cannot encode control characters.
 func status(text string) (result, error) {
 	var object metav1.Status
 	if err := json.Unmarshal([]byte(text), &object); err != nil {
@@ -101,12 +100,11 @@ func status(text string) (result, error) {
 	for name, serializer := range map[string]runtime.Serializer{
 		"json":   asText(jsonserializer.SerializerOptions{}),
 		"pretty": asText(jsonserializer.SerializerOptions{Pretty: true}),
-		"yaml":   asText(jsonserializer.SerializerOptions{Yaml: true}),
 		"pb":     protobuf.NewSerializer(scheme, scheme),
 	} {
 		var body bytes.Buffer
 		if err := serializer.Encode(&object, &body); err != nil {
-			continue
+			return nil, err
 		}
 		found[name] = body.String()
 		if name == "pb" {

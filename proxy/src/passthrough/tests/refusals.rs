@@ -81,7 +81,7 @@ async fn errors_use_the_negotiated_encoding() {
     assert!(body.starts_with("k8s\0"), "{body:?}");
     let (head, body) = refused("application/yaml").await;
     assert!(head.contains("content-type: application/yaml\r\n"), "{head}");
-    assert!(body.contains("reason: ServiceUnavailable\n"), "{body}");
+    assert!(body.contains("reason: \"ServiceUnavailable\"\n"), "{body}");
 }
 
 #[tokio::test]
