@@ -3,11 +3,16 @@
 //!
 //! A token holds only a resourceVersion and a start key. It is not bound to a selector, limit or namespace,
 //! so do not assume that it came from the list it is used with.
+//!
+//! Decoding is stricter than Go's, which also takes unknown, repeated and differently capitalized keys. No server
+//! writes such a token.
 
-mod base64_url;
-mod go_json;
 #[cfg(test)]
 mod tests;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde::Deserialize;
 
 use crate::resource_version::ResourceVersion;
 use crate::status::{Status, to_go_json};
@@ -48,33 +53,19 @@ pub enum KeySpelling {
     Bare,
 }
 
-/// An invalid continue token. The messages match kube-apiserver's.
+/// A continue token that weir cannot decode.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum TokenError {
-    /// The token is not unpadded URL-safe base64.
-    #[error("illegal base64 data at input byte {at}")]
-    Base64 {
-        /// The offset of the invalid byte.
-        at: usize,
-    },
-    /// The JSON is malformed or has the wrong types.
-    #[error(transparent)]
-    Json(#[from] GoJsonError),
-    /// The token's format version is unknown.
-    #[error("server does not recognize this encoded version {0}")]
-    Format(String),
-    /// The resourceVersion is missing or 0.
-    #[error("incorrect encoded start resourceVersion (version {FORMAT})")]
-    NoVersion,
-    /// The start key is missing or empty.
-    #[error("encoded start key empty (version {FORMAT})")]
-    NoStart,
-    /// The start key is not a clean path, so it could escape the list's key prefix.
-    #[error("{0}")]
-    Unclean(String),
-}
+#[error("invalid continue token; send metadata.continue of the previous page unchanged")]
+pub struct TokenError;
 
-pub use go_json::GoJsonError;
+/// The JSON in a token.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Fields {
+    v: String,
+    rv: i64,
+    start: String,
+}
 
 impl ContinueToken {
     /// A token that continues after `key`, which is relative to the list.
@@ -82,30 +73,23 @@ impl ContinueToken {
         Self { rv: TokenVersion::At(rv), start: format!("{key}\0") }
     }
 
-    /// Decodes the `continue` parameter. Returns kube-apiserver's 400 if it is invalid.
-    pub fn decode(token: &str) -> Result<Self, Status> {
-        Self::read(token).map_err(Status::from)
-    }
-
-    /// Decodes a token, returning a typed error.
-    pub fn read(token: &str) -> Result<Self, TokenError> {
-        let json = base64_url::decode(token.as_bytes()).map_err(|at| TokenError::Base64 { at })?;
-        let fields = go_json::Fields::read(&json)?;
-        if fields.format != FORMAT {
-            return Err(TokenError::Format(fields.format));
+    /// Decodes the `continue` parameter. Line breaks are skipped, as kube-apiserver does.
+    pub fn decode(token: &str) -> Result<Self, TokenError> {
+        let json = URL_SAFE_NO_PAD.decode(token.replace(['\r', '\n'], "")).map_err(|_| TokenError)?;
+        // serde would also read the fields from an array.
+        if !json.starts_with(b"{") {
+            return Err(TokenError);
+        }
+        let fields: Fields = serde_json::from_slice(&json).map_err(|_| TokenError)?;
+        let start = fields.start.strip_prefix('/').unwrap_or(&fields.start);
+        if fields.v != FORMAT || fields.start.is_empty() || !is_clean(start) {
+            return Err(TokenError);
         }
         let rv = match fields.rv {
-            0 => return Err(TokenError::NoVersion),
+            0 => return Err(TokenError),
             1.. => TokenVersion::At(ResourceVersion::new(fields.rv.unsigned_abs())),
             _ => TokenVersion::Latest,
         };
-        if fields.start.is_empty() {
-            return Err(TokenError::NoStart);
-        }
-        let start = fields.start.strip_prefix('/').unwrap_or(&fields.start);
-        if !is_clean(start) {
-            return Err(TokenError::Unclean(fields.start));
-        }
         Ok(Self { rv, start: start.to_owned() })
     }
 
@@ -122,19 +106,13 @@ impl ContinueToken {
         };
         let start = to_go_json(&format!("{slash}{start}"));
         let json = format!("{{\"v\":\"{FORMAT}\",\"rv\":{version},\"start\":{start}}}");
-        base64_url::encode(json.as_bytes())
+        URL_SAFE_NO_PAD.encode(json)
     }
 }
 
-/// Whether Go's `path.Clean` leaves `/` + `start` unchanged.
+/// Whether Go's `path.Clean` leaves `/` + `start` unchanged. Any other key could escape the list's key prefix.
 fn is_clean(start: &str) -> bool {
     start.is_empty() || start.split('/').all(|segment| !matches!(segment, "" | "." | ".."))
-}
-
-impl From<TokenError> for Status {
-    fn from(error: TokenError) -> Self {
-        Self::bad_request(format!("invalid continue token: continue key is not valid: {error}"))
-    }
 }
 
 impl Status {

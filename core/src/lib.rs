@@ -20,7 +20,6 @@ mod bearer;
 pub mod built_in;
 mod checksum;
 pub mod continue_token;
-mod go_text;
 pub mod hash;
 mod history;
 pub mod interest;

@@ -1,4 +1,4 @@
-//! `ListOptions`: decoding from the query, then kube-apiserver's defaulting and validation, in its order.
+//! `ListOptions`: decoding from the query, then kube-apiserver's defaulting and validation.
 //!
 //! `resourceVersion` stays a string because kube-apiserver's special cases compare with the string `0`, and
 //! `00` does not match them although it is the number 0.
@@ -7,18 +7,19 @@ mod intent;
 mod time;
 mod validation;
 
-use crate::go_text::{NumberError, parse_i64};
+use std::str::FromStr;
+
+use crate::continue_token::TokenError;
 use crate::query::Query;
 use crate::selector::{
-    FieldSelector, FieldSelectorError, FieldTable, FieldTerm, LabelSelector, LabelSelectorError,
+    FieldLabelError, FieldSelector, FieldSelectorError, FieldTable, FieldTerm, LabelSelector,
+    LabelSelectorError,
 };
 use crate::shard_selector::{ShardSelector, ShardSelectorError};
 use crate::status::Status;
 
-pub use intent::{
-    Continuation, Freshness, GetIntent, ListAt, ListIntent, ListScope, PageLimit, PathForm, WatchIntent,
-};
-pub use time::{DurationError, WatchTimeout, parse_nanoseconds, request_timeout};
+pub use intent::{Freshness, GetIntent, ListAt, ListIntent, ListScope, PageLimit, PathForm, WatchIntent};
+pub use time::{WatchTimeout, parse_nanoseconds, request_timeout};
 
 const SHARD_SELECTOR: &str = "shardSelector";
 
@@ -48,15 +49,6 @@ pub struct ListOptions {
     shard_selector: ShardText,
 }
 
-/// The state of kube-apiserver's `WatchList` feature gate, which is on by default since 1.34.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WatchListGate {
-    /// Watches may use `sendInitialEvents`.
-    On,
-    /// `sendInitialEvents` is rejected.
-    Off,
-}
-
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 enum ShardText {
     #[default]
@@ -65,29 +57,65 @@ enum ShardText {
     Undecodable,
 }
 
-/// A query that cannot be decoded as list options. The messages match kube-apiserver's.
+/// An option that weir declines. The messages are weir's own, for the reads that it cannot leave to kube-apiserver.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-enum DecodeError {
-    #[error(transparent)]
-    Number(#[from] NumberError),
+pub enum InvalidOption {
+    /// The parameter with this name has a value that is not a number in its range.
+    #[error("invalid {0} {1:?}; expected a decimal integer in the parameter's range")]
+    Number(&'static str, String),
+    /// `timeout` is not a duration.
+    #[error("invalid timeout {0:?}; expected a duration such as 30s")]
+    Timeout(String),
+    /// `labelSelector` cannot be parsed.
     #[error(transparent)]
     Labels(#[from] LabelSelectorError),
+    /// `fieldSelector` cannot be parsed.
     #[error(transparent)]
     Fields(#[from] FieldSelectorError),
+    /// `fieldSelector` names a field that is not selectable.
+    #[error(transparent)]
+    FieldLabel(#[from] FieldLabelError),
+    /// `shardSelector` cannot be parsed.
+    #[error("invalid shard selector: {0}")]
+    Shard(#[from] ShardSelectorError),
+    /// `continue` cannot be decoded.
+    #[error(transparent)]
+    Token(#[from] TokenError),
+    /// The options break this rule.
+    #[error("invalid options: {0}")]
+    Combination(&'static str),
 }
 
 impl ListOptions {
-    /// Decodes the options. Returns 400 for an invalid number or selector, reporting numbers first regardless
-    /// of their order in the query.
+    /// Decodes the options. Fails for an invalid number, label selector or field selector.
     ///
     /// If the query is [not UTF-8](Query::is_utf8), kube-apiserver decodes different options from it.
-    pub fn decode(query: &Query) -> Result<Self, Status> {
-        Self::decode_in_order(query).map_err(|error| Status::bad_request(error.to_string()))
+    pub fn decode(query: &Query) -> Result<Self, InvalidOption> {
+        let text = |name| query.get(name).unwrap_or_default();
+        let boolean = |name| query.get(name).map(is_true);
+        let number = |name| query.get(name).map(|text| parse_number(name, text)).transpose();
+        Ok(Self {
+            label_selector: LabelSelector::parse(text("labelSelector"))?,
+            field_selector: FieldSelector::parse(text("fieldSelector"))?,
+            watch: boolean("watch").unwrap_or_default(),
+            allow_watch_bookmarks: boolean("allowWatchBookmarks").unwrap_or_default(),
+            resource_version: text("resourceVersion").to_owned(),
+            resource_version_match: text("resourceVersionMatch").to_owned(),
+            timeout_seconds: number("timeoutSeconds")?,
+            limit: number("limit")?.unwrap_or_default(),
+            continue_token: text("continue").to_owned(),
+            send_initial_events: boolean("sendInitialEvents"),
+            shard_selector: ShardText::of(query),
+        })
     }
 
     /// Resolves the field selector against `table` and restricts it to `name`, the object named in the URL.
-    /// Returns 400 for an unsupported field label, or else for a selector that does not require that name.
-    pub fn field_terms(&self, table: &FieldTable, name: Option<&str>) -> Result<Vec<FieldTerm>, Status> {
+    /// Fails for a field that is not selectable, and for a selector that does not require that name.
+    pub fn field_terms(
+        &self,
+        table: &FieldTable,
+        name: Option<&str>,
+    ) -> Result<Vec<FieldTerm>, InvalidOption> {
         const NAME: &str = "metadata.name";
         let terms = table.resolve(&self.field_selector)?;
         match name {
@@ -95,18 +123,18 @@ impl ListOptions {
                 Ok(table.resolve(&FieldSelector::equals(NAME, name))?)
             }
             Some(name) if self.field_selector.exact(NAME) != Some(name) => {
-                Err(Status::bad_request("fieldSelector metadata.name doesn't match requested name"))
+                Err(InvalidOption::Combination("fieldSelector must select the metadata.name in the path"))
             }
             Some(_) | None => Ok(terms),
         }
     }
 
-    /// Parses the shard selector, if any. Returns 400 if it is invalid. That includes broken URL encoding,
-    /// where kube-apiserver would drop the parameter and the client would receive every object.
-    pub fn shard_selector(&self) -> Result<Option<ShardSelector>, Status> {
+    /// Parses the shard selector, if any. Also fails for broken URL encoding, where kube-apiserver would drop
+    /// the parameter and the client would receive every object.
+    pub fn shard_selector(&self) -> Result<Option<ShardSelector>, InvalidOption> {
         match &self.shard_selector {
             ShardText::Absent => Ok(None),
-            ShardText::Given(text) => ShardSelector::parse(text).map(Some).map_err(Status::from),
+            ShardText::Given(text) => Ok(Some(ShardSelector::parse(text)?)),
             ShardText::Undecodable => Err(ShardSelectorError::Undecodable.into()),
         }
     }
@@ -115,25 +143,11 @@ impl ListOptions {
     pub fn has_shard_selector(&self) -> bool {
         self.shard_selector != ShardText::Absent
     }
+}
 
-    fn decode_in_order(query: &Query) -> Result<Self, DecodeError> {
-        let text = |name| query.get(name).unwrap_or_default();
-        let boolean = |name| query.get(name).map(is_true);
-        let mut options = Self {
-            watch: boolean("watch").unwrap_or_default(),
-            allow_watch_bookmarks: boolean("allowWatchBookmarks").unwrap_or_default(),
-            resource_version: text("resourceVersion").to_owned(),
-            resource_version_match: text("resourceVersionMatch").to_owned(),
-            timeout_seconds: query.get("timeoutSeconds").map(parse_i64).transpose()?,
-            limit: query.get("limit").map(parse_i64).transpose()?.unwrap_or_default(),
-            continue_token: text("continue").to_owned(),
-            send_initial_events: boolean("sendInitialEvents"),
-            shard_selector: ShardText::of(query),
-            ..Self::default()
-        };
-        options.label_selector = LabelSelector::parse(text("labelSelector"))?;
-        options.field_selector = FieldSelector::parse(text("fieldSelector"))?;
-        Ok(options)
+impl From<InvalidOption> for Status {
+    fn from(error: InvalidOption) -> Self {
+        Self::bad_request(error.to_string())
     }
 }
 
@@ -145,6 +159,10 @@ impl ShardText {
             Some(text) => Self::Given(text.to_owned()),
         }
     }
+}
+
+fn parse_number<T: FromStr>(name: &'static str, text: &str) -> Result<T, InvalidOption> {
+    text.parse().map_err(|_| InvalidOption::Number(name, text.to_owned()))
 }
 
 /// Parses a boolean parameter. Only `0` and case-insensitive `false` are false; the empty string is true.

@@ -1,4 +1,4 @@
-//! Label and field selectors: parsing with kube-apiserver's grammar and error messages, and matching.
+//! Label and field selectors: parsing with kube-apiserver's grammar, and matching.
 //!
 //! The selectable fields depend on the resource and version, so a field selector must be resolved against a
 //! [`FieldTable`]. The resolved terms refer to fields by their index in that table.
@@ -10,6 +10,4 @@ mod label;
 pub use field::{FieldOperator, FieldRequirement, FieldSelector, FieldSelectorError};
 pub(crate) use field_table::FieldValue;
 pub use field_table::{CustomFields, FieldLabelError, FieldTable, FieldTarget, FieldTerm, SelectableField};
-pub use label::{
-    LabelOperator, LabelRequirement, LabelSelector, LabelSelectorError, RequirementError, RequirementFault,
-};
+pub use label::{LabelOperator, LabelRequirement, LabelSelector, LabelSelectorError};

@@ -12,9 +12,7 @@ mod walk;
 
 use std::fmt;
 
-use crate::go_text::quote;
 use crate::hash::HashRange;
-use crate::status::Status;
 
 pub use cel::CelError;
 
@@ -52,7 +50,7 @@ pub enum Bound {
     End,
 }
 
-/// An invalid `shardSelector`. The messages match kube-apiserver's, except for `Undecodable` and `Cel`.
+/// An invalid `shardSelector`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ShardSelectorError {
     /// The query parameter's URL encoding is invalid.
@@ -65,7 +63,7 @@ pub enum ShardSelectorError {
     #[error("CEL parse error: {0}")]
     Cel(#[from] CelError),
     /// A function or operator other than `shardRange` and `||`.
-    #[error("unsupported function {}; only shardRange() and || are allowed", quote(.0))]
+    #[error("unsupported function {0:?}; only shardRange() and || are allowed")]
     Function(String),
     /// An expression that is not a call.
     #[error("unexpected expression kind {0}; expected shardRange() call or || operator")]
@@ -79,7 +77,7 @@ pub enum ShardSelectorError {
     )]
     NoPath(u8),
     /// The field path is unsupported.
-    #[error("unsupported field path {}; supported: object.metadata.uid, object.metadata.namespace", quote(.0))]
+    #[error("unsupported field path {0:?}; supported: object.metadata.uid, object.metadata.namespace")]
     Path(String),
     /// A bound is not a literal.
     #[error("{0} must be a string literal (e.g. '0xff'), got expression kind {1}")]
@@ -88,25 +86,25 @@ pub enum ShardSelectorError {
     #[error("{0} must be a string literal, got {1}")]
     NoText(Bound, &'static str),
     /// A bound lacks the `0x` prefix.
-    #[error("{} must have '0x' prefix, got {}", .0, quote(.1))]
+    #[error("{0} must have '0x' prefix, got {1:?}")]
     NoPrefix(Bound, String),
     /// A bound has no digits after `0x`.
     #[error("{0}: hex value is required after '0x'")]
     NoDigits(Bound),
     /// A bound has more than 17 digits.
-    #[error("{}: hex value too long ({} chars, max 17): {}", .0, .1.len(), quote(.1))]
+    #[error("{}: hex value too long ({} chars, max 17): {:?}", .0, .1.len(), .1)]
     TooLong(Bound, String),
     /// A bound has a character that is not a lowercase hex digit.
-    #[error("{}: invalid hex character {} in {}", .0, quote(&.1.to_string()), quote(.2))]
+    #[error("{}: invalid hex character {:?} in {:?}", .0, .1.to_string(), .2)]
     Digit(Bound, char, String),
     /// A bound has 17 digits but is not 2^64.
-    #[error("{}: 17-digit hex value must be '0x10000000000000000' (2^64), got {}", .0, quote(.1))]
+    #[error("{0}: 17-digit hex value must be '0x10000000000000000' (2^64), got {1:?}")]
     Beyond(Bound, String),
     /// A range's start is not less than its end.
     #[error("shard range start {} must be less than end {}", Hex(*.0), Hex(*.1))]
     EmptyRange(u128, u128),
     /// The ranges use different fields. Two equal values mean that field and `object.metadata.controllerUID`.
-    #[error("all shard ranges must use the same field, got {} and {}", quote(.0.path()), quote(other_path(*.0, *.1)))]
+    #[error("all shard ranges must use the same field, got {:?} and {:?}", .0.path(), other_path(*.0, *.1))]
     MixedFields(ShardField, ShardField),
 }
 
@@ -204,12 +202,5 @@ impl fmt::Display for Bound {
 impl fmt::Display for Hex {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:#018x}", self.0)
-    }
-}
-
-impl From<ShardSelectorError> for Status {
-    /// Maps to 400, because the request is invalid. kube-apiserver returns 500 without a reason.
-    fn from(error: ShardSelectorError) -> Self {
-        Self::bad_request(format!("invalid shard selector: {error}"))
     }
 }

@@ -42,6 +42,8 @@ pub(crate) struct FlowControl {
     pub(crate) fallback: FallbackLimiter,
     /// Does the same for credentials that upstream has not accepted, which must not take the permits of the others.
     pub(crate) unaccepted: FallbackLimiter,
+    /// Does the same for invalid reads, which must not wait behind the others, but which upstream may yet accept.
+    pub(crate) invalid: FallbackLimiter,
 }
 
 impl FlowControl {
@@ -57,6 +59,7 @@ impl FlowControl {
             memory,
             direct: DirectReads::new(direct_reads.into()),
             unaccepted: fallback.beside(fallback_watches / 2),
+            invalid: fallback.beside(fallback_watches / 2),
             fallback,
         }
     }

@@ -3,6 +3,7 @@
 //! * `route` finds the mirror of a read, with `loading`. Each step returns a `verdict`.
 //! * `read` serves from a mirror, with [`get`], [`list`] and [`watch`]. `consistent_get` decides for its gets.
 //! * `audits` prepares the events of such a read.
+//! * `invalid` leaves an invalid read to upstream, unless it has a shard selector or a shard prefix.
 //! * `fallback` decides on every read that no mirror serves. `slow_review` sends reads there early.
 //!   `place` takes their permits.
 //! * `delegate` passes a request through, with `upstream_watch`. `handover` moves a watch back to its mirror.
@@ -15,6 +16,7 @@ mod delegate;
 mod fallback;
 pub(crate) mod get;
 mod handover;
+mod invalid;
 pub(crate) mod list;
 mod loading;
 pub(crate) mod options;
@@ -260,6 +262,9 @@ impl Proxy {
         let conclude = |access, verdict| self.conclude(context, access, verdict);
         if let Err(pass) = self.require_mirror(context).and_then(|()| request.require_understood(parts)) {
             return conclude(Access::Unchecked, Verdict::free(pass)).await;
+        }
+        if context.is_passed_as_invalid() {
+            return conclude(Access::Unchecked, Verdict::limited(Pass::Invalid, request)).await;
         }
         let slow_review = SlowReview::after(self.options.review_wait);
         let authorized = tokio::select! {

@@ -43,6 +43,8 @@ pub enum Pass {
     TableRefused(Refusal),
     /// The request's options need upstream's own handling.
     Options,
+    /// The read has an option, a selector or a continue token that weir declines.
+    Invalid,
     /// A watch of Events is beyond the limit on different selectors.
     TooManySelectors,
     /// The query has a parameter that weir does not know.
@@ -114,6 +116,7 @@ impl Pass {
             Self::Table => (PassReason::Encoding, Some("Table")),
             Self::TableRefused(refusal) => (PassReason::Encoding, Some(refusal.cause())),
             Self::Options => (PassReason::Options, None),
+            Self::Invalid => (PassReason::Options, Some("Invalid")),
             Self::TooManySelectors => (PassReason::Options, Some("TooManySelectors")),
             Self::UnknownParameter => (PassReason::Options, Some("UnknownParameter")),
             Self::UnknownListField => (PassReason::UnknownListField, None),

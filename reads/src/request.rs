@@ -9,7 +9,7 @@ use weir_core::accept::{
 };
 use weir_core::continue_token::ContinueToken;
 use weir_core::mirror::{Format, Representation};
-use weir_core::options::{Freshness, GetIntent, ListOptions, PathForm, WatchListGate};
+use weir_core::options::{Freshness, GetIntent, ListOptions, PathForm};
 use weir_core::query::Query;
 use weir_core::request_info::{RequestInfo, RequestInfoError, Shape, Verb};
 use weir_core::resource::Family;
@@ -163,7 +163,7 @@ impl ReadRequest {
     /// The options of a list or watch, with their defaults. `None` if they are invalid.
     pub fn valid_options(&self) -> Option<ListOptions> {
         let mut options = ListOptions::decode(&self.query).ok()?;
-        options.validate(WatchListGate::On).ok()?;
+        options.validate().ok()?;
         Some(options)
     }
 

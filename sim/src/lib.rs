@@ -6,7 +6,8 @@
 //! Unsupported features are rejected as kube-apiserver rejects unknown ones: protobuf and YAML responses,
 //! protobuf requests beyond what `kubectl create` sends, Tables other than those of pods, patches other than
 //! merge patches, and server-side apply. Shard selectors are ignored, as with the feature gate off. There is no
-//! admission, defaulting or controller: objects are stored as written, and their namespace must exist.
+//! admission, defaulting or controller: objects are stored as written, and their namespace must exist. Invalid
+//! list options get kube-apiserver's code and reason, but mostly the messages of `weir_core`.
 //!
 //! # Using this crate
 //!

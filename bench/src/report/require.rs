@@ -54,7 +54,7 @@ impl FromStr for Requirement {
             }
         };
         let number = bound.strip_prefix('=').unwrap_or(bound).trim();
-        let nanoseconds = parse_nanoseconds(number).ok().filter(|nanoseconds| *nanoseconds >= 0);
+        let nanoseconds = parse_nanoseconds(number).filter(|nanoseconds| *nanoseconds >= 0);
         let nanoseconds = nanoseconds.ok_or("the limit must be a duration such as 250ms or 1s");
         let limit = match metric {
             Metric::Latency(_) => nanoseconds? as f64 / 1e6,

@@ -15,10 +15,10 @@ pub(crate) use self::quantity::bytes;
 /// Parses a duration as Go does: `500ms`, `30s` or `1m30s`.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     match parse_nanoseconds(text).map(u64::try_from) {
-        Ok(Ok(nanoseconds)) => Ok(Duration::from_nanos(nanoseconds)),
-        Ok(Err(_)) => Err("must not be negative".to_owned()),
-        Err(_) if text.parse::<u32>().is_ok() => Err(format!("the unit is missing; try {text}s or {text}m")),
-        Err(_) => Err("expected a duration such as 500ms, 30s or 1h30m; the largest unit is h".to_owned()),
+        Some(Ok(nanoseconds)) => Ok(Duration::from_nanos(nanoseconds)),
+        Some(Err(_)) => Err("must not be negative".to_owned()),
+        None if text.parse::<u32>().is_ok() => Err(format!("the unit is missing; try {text}s or {text}m")),
+        None => Err("expected a duration such as 500ms, 30s or 1h30m; the largest unit is h".to_owned()),
     }
 }
 

@@ -68,6 +68,10 @@ pub(super) fn explain(pass: Pass, remedies: &Remedies<'_>) -> Explanation {
         ),
         Pass::Table => avoidable("No mirror holds this kind of Table.", "With kubectl, use -o json."),
         Pass::Options => normal("The path or a value in the field selector is over 1 KiB."),
+        Pass::Invalid => avoidable(
+            "The read had an invalid option, selector or continue token.",
+            "Fix the request, or upgrade weir if the request succeeds.",
+        ),
         Pass::TooManySelectors => {
             normal("The watches of Events have more different selectors than weir serves.")
         }

@@ -136,7 +136,7 @@ impl Served {
         client.get(OPAQUE_TOKEN, "curl/8", "/version", "200 passed; not a read of objects").await?;
         // weir leaves content negotiation to the apiserver if the user agent is not ASCII.
         client.get(OPAQUE_TOKEN, HOSTILE_AGENT, CONFIG_MAPS, "200 passed; encoding").await?;
-        let path = format!("{CONFIG_MAPS}&labelSelector={HOSTILE_SELECTOR}");
+        let path = format!("{CONFIG_MAPS}&labelSelector={HOSTILE_SELECTOR}&shardSelector=x");
         client.get(OPAQUE_TOKEN, "curl/8", &path, "400 mirror").await?;
         // A request counts among the top clients once weir has dropped its response, which the client cannot see.
         until("all requests are counted", async || report("top", &admin)["total"]["requests"] == 8).await;

@@ -1,4 +1,4 @@
-//! Tests that token encoding, lenient decoding and error messages match kube-apiserver.
+//! Tests that tokens have kube-apiserver's encoding, and that weir accepts none that it reads differently.
 
 use proptest::prelude::*;
 use serde_json::Value;
@@ -9,34 +9,28 @@ fn rv(number: u64) -> ResourceVersion {
     ResourceVersion::new(number)
 }
 
-/// The data was recorded from kube-apiserver's decoder: one token per line, with its key and resourceVersion
-/// or its error.
 fn at_latest(token: &ContinueToken) -> ContinueToken {
     ContinueToken { rv: TokenVersion::Latest, start: token.start.clone() }
 }
 
+/// The data was recorded from kube-apiserver's decoder: one token per line, with its key and resourceVersion
+/// or its error.
 #[test]
-fn decoding_matches_apiserver() {
-    let lines = include_str!("../../tests/data/continue_tokens.jsonl").lines();
-    let mut count = 0;
-    for line in lines {
+fn an_accepted_token_means_the_same_to_the_apiserver() {
+    let mut accepted = 0;
+    for line in include_str!("../../tests/data/continue_tokens.jsonl").lines() {
         let recorded: Value = serde_json::from_str(line).unwrap();
-        let token = recorded["in"].as_str().unwrap();
-        let found = ContinueToken::read(token);
-        if let Some(error) = recorded["error"].as_str() {
-            let found = found.map_err(|error| format!("continue key is not valid: {error}"));
-            assert_eq!(found, Err(error.to_owned()), "{token}");
-        } else {
-            let rv = match recorded["rv"].as_i64().unwrap() {
-                number @ 1.. => TokenVersion::At(rv(number.unsigned_abs())),
-                _ => TokenVersion::Latest,
-            };
-            let start = recorded["key"].as_str().unwrap().to_owned();
-            assert_eq!(found, Ok(ContinueToken { rv, start }), "{token}");
-        }
-        count += 1;
+        let Ok(found) = ContinueToken::decode(recorded["in"].as_str().unwrap()) else { continue };
+        let rv = match recorded["rv"].as_i64().expect(line) {
+            number @ 1.. => TokenVersion::At(rv(number.unsigned_abs())),
+            _ => TokenVersion::Latest,
+        };
+        let start = recorded["key"].as_str().unwrap().to_owned();
+        assert_eq!(found, ContinueToken { rv, start }, "{line}");
+        accepted += 1;
     }
-    assert!(count > 150, "only {count} recorded tokens");
+    // The apiserver accepts 21. The others have unusual keys or a lone surrogate.
+    assert_eq!(accepted, 16);
 }
 
 #[test]
@@ -57,23 +51,14 @@ fn encodes_key_with_and_without_slash() {
 }
 
 #[test]
-fn invalid_token_is_bad_request() {
-    let status = ContinueToken::decode("bad").unwrap_err();
-    assert_eq!(
-        (status.code, status.message.as_ref()),
-        (
-            400,
-            "invalid continue token: continue key is not valid: invalid character 'm' looking for beginning of value"
-        )
-    );
-    assert_eq!(status.details, None);
-}
-
-#[test]
-fn deep_nesting_does_not_overflow_stack() {
-    let deep = base64_url::encode("[".repeat(100_000).as_bytes());
-    let error = ContinueToken::read(&deep).unwrap_err();
-    assert_eq!(error.to_string(), "invalid character '[' exceeded max depth");
+fn declines_json_that_go_reads_differently_than_serde() {
+    for json in [
+        r#"["meta.k8s.io/v1",5,"a"]"#,
+        r#"{"v":"meta.k8s.io/v1","rv":5,"start":"a","START":"b"}"#,
+        r#"{"v":"meta.k8s.io/v1","rv":5,"start":"a","start":"b"}"#,
+    ] {
+        assert_eq!(ContinueToken::decode(&URL_SAFE_NO_PAD.encode(json)), Err(TokenError), "{json}");
+    }
 }
 
 proptest! {
@@ -82,7 +67,7 @@ proptest! {
     fn round_trips(key in "[a-z0-9.]{1,8}x(/[a-z0-9<&\"é-]{1,8})?", number in 1..=i64::MAX as u64, is_bare in any::<bool>()) {
         let token = ContinueToken::after(&key, rv(number));
         let spelling = if is_bare { KeySpelling::Bare } else { KeySpelling::Slash };
-        prop_assert_eq!(ContinueToken::read(&token.encode(spelling)), Ok(token.clone()));
-        prop_assert_eq!(ContinueToken::read(&at_latest(&token).encode(spelling)), Ok(at_latest(&token)));
+        prop_assert_eq!(ContinueToken::decode(&token.encode(spelling)), Ok(token.clone()));
+        prop_assert_eq!(ContinueToken::decode(&at_latest(&token).encode(spelling)), Ok(at_latest(&token)));
     }
 }

@@ -5,12 +5,11 @@
 
 use std::num::NonZeroU64;
 
-use super::ListOptions;
 use super::validation::{EXACT, NOT_OLDER_THAN};
-use crate::go_text::{NumberError, parse_u64, quote};
+use super::{InvalidOption, ListOptions, parse_number};
+use crate::continue_token::ContinueToken;
 use crate::query::Query;
 use crate::resource_version::ResourceVersion;
-use crate::status::Status;
 
 /// How recent the returned state must be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,15 +42,7 @@ pub enum ListAt {
     /// wait for a future resourceVersion.
     Stored(ResourceVersion),
     /// The state of a continue token, starting at the token's key.
-    Continue(Continuation),
-}
-
-/// An undecoded continue token. It is only accessible through [`Continuation::decode`], which reports errors
-/// in kube-apiserver's order.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Continuation {
-    token: String,
-    has_version: bool,
+    Continue(ContinueToken),
 }
 
 /// The maximum number of objects in a page.
@@ -105,14 +96,6 @@ pub enum GetIntent {
     Refused,
 }
 
-/// An invalid `resourceVersion`. The message matches kube-apiserver's.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("resourceVersion: Invalid value: {}: {source}", quote(text))]
-struct VersionError {
-    text: String,
-    source: NumberError,
-}
-
 impl WatchIntent {
     /// The list that finds the state from which the watch starts. `None` if it resumes from a resourceVersion.
     pub fn initial_list(self) -> Option<ListIntent> {
@@ -131,18 +114,17 @@ impl ListOptions {
         self.watch || path == PathForm::Watch
     }
 
-    /// Returns the intent of a list, or 400 for an invalid `resourceVersion`. Call it after
+    /// Returns the intent of a list. Fails for an invalid `resourceVersion` or continue token. Call it after
     /// [`ListOptions::validate`].
-    pub fn list_intent(&self, scope: ListScope) -> Result<ListIntent, Status> {
+    pub fn list_intent(&self, scope: ListScope) -> Result<ListIntent, InvalidOption> {
         let limit = PageLimit::new(self.limit);
         if !self.continue_token.is_empty() {
-            return Ok(self.continue_intent(limit));
+            return self.continue_intent(limit);
         }
         if self.resource_version.is_empty() {
             return Ok(ListIntent { at: ListAt::Latest(Freshness::Consistent), limit });
         }
-        let version = parse_version(&self.resource_version)
-            .map_err(|error| Status::bad_request(format!("invalid resource version: {error}")))?;
+        let version = parse_version(&self.resource_version)?;
         let is_page = limit.is_some() && self.resource_version != "0";
         let is_exact = match self.resource_version_match.as_str() {
             EXACT => true,
@@ -168,17 +150,16 @@ impl ListOptions {
         self.send_initial_events.unwrap_or(self.watch && matches!(&*self.resource_version, "" | "0"))
     }
 
-    /// Returns the intent of a watch, or 400 for an invalid `resourceVersion`. Call it after
+    /// Returns the intent of a watch. Fails for an invalid `resourceVersion`. Call it after
     /// [`ListOptions::validate`].
-    pub fn watch_intent(&self) -> Result<WatchIntent, Status> {
+    pub fn watch_intent(&self) -> Result<WatchIntent, InvalidOption> {
         if self.resource_version.is_empty() {
             // A legacy watch that got no defaults is not a consistent read.
             let freshness =
                 if self.send_initial_events.is_some() { Freshness::Consistent } else { Freshness::Any };
             return Ok(self.watch_of(freshness));
         }
-        let version =
-            parse_version(&self.resource_version).map_err(|error| Status::bad_request(error.to_string()))?;
+        let version = parse_version(&self.resource_version)?;
         if version.is_zero() {
             return Ok(self.watch_of(Freshness::Any));
         }
@@ -188,10 +169,12 @@ impl ListOptions {
         Ok(WatchIntent::After(version))
     }
 
-    fn continue_intent(&self, limit: Option<PageLimit>) -> ListIntent {
-        let has_version = !matches!(self.resource_version.as_str(), "" | "0");
-        let at = ListAt::Continue(Continuation { token: self.continue_token.clone(), has_version });
-        ListIntent { at, limit: limit.filter(|_| self.resource_version != "0") }
+    fn continue_intent(&self, limit: Option<PageLimit>) -> Result<ListIntent, InvalidOption> {
+        if !matches!(self.resource_version.as_str(), "" | "0") {
+            return Err(InvalidOption::Combination("continue allows no resourceVersion other than 0"));
+        }
+        let at = ListAt::Continue(ContinueToken::decode(&self.continue_token)?);
+        Ok(ListIntent { at, limit: limit.filter(|_| self.resource_version != "0") })
     }
 
     fn watch_of(&self, freshness: Freshness) -> WatchIntent {
@@ -200,20 +183,6 @@ impl ListOptions {
             Some(true) => WatchIntent::State { freshness, has_end_bookmark: self.allow_watch_bookmarks },
             None => WatchIntent::State { freshness, has_end_bookmark: false },
         }
-    }
-}
-
-impl Continuation {
-    /// Decodes the token with `decode`. If it is valid, returns 400 if the request also has a
-    /// `resourceVersion` other than `0`.
-    pub fn decode<T>(&self, decode: impl FnOnce(&str) -> Result<T, Status>) -> Result<T, Status> {
-        let token = decode(&self.token)?;
-        if self.has_version {
-            return Err(Status::bad_request(
-                "specifying resource version is not allowed when using continue",
-            ));
-        }
-        Ok(token)
     }
 }
 
@@ -245,6 +214,6 @@ impl GetIntent {
     }
 }
 
-fn parse_version(text: &str) -> Result<ResourceVersion, VersionError> {
-    parse_u64(text).map(ResourceVersion::new).map_err(|source| VersionError { text: text.to_owned(), source })
+fn parse_version(text: &str) -> Result<ResourceVersion, InvalidOption> {
+    parse_number("resourceVersion", text)
 }

@@ -4,28 +4,8 @@
 
 use std::time::Duration;
 
-use crate::go_text::quote_in_time;
+use super::InvalidOption;
 use crate::query::Query;
-use crate::status::Status;
-
-/// An invalid Go duration. The messages match Go's.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum DurationError {
-    /// The syntax is invalid, or the duration overflows 64 bits of nanoseconds.
-    #[error("time: invalid duration {}", quote_in_time(.0))]
-    Invalid(String),
-    /// A number has no unit.
-    #[error("time: missing unit in duration {}", quote_in_time(.0))]
-    MissingUnit(String),
-    /// A unit is unknown.
-    #[error("time: unknown unit {} in duration {}", quote_in_time(unit), quote_in_time(text))]
-    UnknownUnit {
-        /// The unit.
-        unit: String,
-        /// The whole input.
-        text: String,
-    },
-}
 
 /// The timeout of a watch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,15 +19,13 @@ pub enum WatchTimeout {
 }
 
 /// The timeout of a non-watch request: its `timeout` parameter capped at `max_timeout`, which also applies if
-/// the parameter is unset or not positive. Returns 400 if it cannot be parsed.
-pub fn request_timeout(query: &Query, max_timeout: Duration) -> Result<Duration, Status> {
+/// the parameter is unset or not positive. Fails if it cannot be parsed.
+pub fn request_timeout(query: &Query, max_timeout: Duration) -> Result<Duration, InvalidOption> {
     let text = query.get("timeout").unwrap_or_default();
     if text.is_empty() {
         return Ok(max_timeout);
     }
-    let nanoseconds = parse_nanoseconds(text).map_err(|error| {
-        Status::bad_request(format!("invalid timeout specified in the request URL - {error}"))
-    })?;
+    let nanoseconds = parse_nanoseconds(text).ok_or_else(|| InvalidOption::Timeout(text.to_owned()))?;
     let requested = u64::try_from(nanoseconds).unwrap_or_default();
     Ok(if requested == 0 { max_timeout } else { max_timeout.min(Duration::from_nanos(requested)) })
 }
@@ -64,51 +42,34 @@ impl WatchTimeout {
     }
 }
 
-/// Go's `time.ParseDuration`: an optional sign, then numbers with units, or a bare `0`.
-pub fn parse_nanoseconds(text: &str) -> Result<i64, DurationError> {
-    let invalid = || DurationError::Invalid(text.to_owned());
-    let is_negative = text.starts_with('-');
+/// Go's `time.ParseDuration`: an optional sign, then numbers with units, or a bare `0`. `None` for any other text,
+/// and beyond 64 bits of nanoseconds.
+pub fn parse_nanoseconds(text: &str) -> Option<i64> {
     let mut rest = text.strip_prefix(['-', '+']).unwrap_or(text);
     if rest == "0" {
-        return Ok(0);
-    }
-    if rest.is_empty() {
-        return Err(invalid());
+        return Some(0);
     }
     let mut total: u64 = 0;
-    while !rest.is_empty() {
-        let (part, after) = parse_part(rest, text)?;
-        total = total.checked_add(part).filter(|total| *total <= 1 << 63).ok_or_else(invalid)?;
+    loop {
+        let (part, after) = parse_part(rest)?;
+        total = total.checked_add(part)?;
         rest = after;
+        if rest.is_empty() {
+            break;
+        }
     }
-    if is_negative {
-        Ok(0i64.wrapping_sub_unsigned(total))
-    } else {
-        i64::try_from(total).map_err(|_| invalid())
-    }
+    if text.starts_with('-') { 0i64.checked_sub_unsigned(total) } else { i64::try_from(total).ok() }
 }
 
 /// Parses one number and its unit. Returns the nanoseconds and the remaining text.
-fn parse_part<'a>(part: &'a str, text: &str) -> Result<(u64, &'a str), DurationError> {
-    let invalid = || DurationError::Invalid(text.to_owned());
+fn parse_part(part: &str) -> Option<(u64, &str)> {
     let (whole, rest) = split_digits(part);
     let (fraction, rest) = rest.strip_prefix('.').map_or(("", rest), split_digits);
-    if whole.is_empty() && fraction.is_empty() {
-        return Err(invalid());
-    }
-    let whole: u64 = if whole.is_empty() { 0 } else { whole.parse().map_err(|_| invalid())? };
-    if whole > 1 << 63 {
-        return Err(invalid());
-    }
+    let whole: u64 = if whole.is_empty() && !fraction.is_empty() { 0 } else { whole.parse().ok()? };
     let (unit, after) =
         rest.split_at(rest.find(|c: char| c == '.' || c.is_ascii_digit()).unwrap_or(rest.len()));
-    if unit.is_empty() {
-        return Err(DurationError::MissingUnit(text.to_owned()));
-    }
-    let scale = nanoseconds_of(unit)
-        .ok_or_else(|| DurationError::UnknownUnit { unit: unit.to_owned(), text: text.to_owned() })?;
-    let nanoseconds = whole.checked_mul(scale).and_then(|n| n.checked_add(fraction_of(fraction, scale)));
-    nanoseconds.filter(|n| *n <= 1 << 63).map(|n| (n, after)).ok_or_else(invalid)
+    let scale = nanoseconds_of(unit)?;
+    Some((whole.checked_mul(scale)?.checked_add(fraction_of(fraction, scale))?, after))
 }
 
 fn split_digits(text: &str) -> (&str, &str) {

@@ -1,7 +1,7 @@
-//! Parses `fieldSelector` with kube-apiserver's grammar and error messages.
+//! Parses `fieldSelector` with kube-apiserver's grammar.
 //!
 //! Nothing is trimmed: a space is part of the adjacent label or value. Terms are sorted as strings before
-//! they are parsed, which determines the error reported if several are invalid.
+//! they are parsed, which determines the term that [`FieldSelector::exact`] finds.
 
 use std::fmt;
 
@@ -31,24 +31,13 @@ pub enum FieldOperator {
     NotEquals,
 }
 
-/// An invalid `fieldSelector`. The messages match kube-apiserver's.
+/// A `fieldSelector` that cannot be parsed, with its first invalid term.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum FieldSelectorError {
-    /// A term has no operator.
-    #[error("invalid selector: '{selector}'; can't understand '{term}'")]
-    Term {
-        /// The whole selector.
-        selector: String,
-        /// The invalid term.
-        term: String,
-    },
-    /// A backslash ends the value or precedes a character that cannot be escaped.
-    #[error("invalid field selector: invalid escape sequence: {0}")]
-    Escape(String),
-    /// A value has an unescaped `,` or `=`, given as its code point.
-    #[error("invalid field selector: unescaped character in value: {0}")]
-    Unescaped(u32),
-}
+#[error(
+    "invalid fieldSelector term {0:?}; expected field=value or field!=value, with a backslash before each \
+     backslash, comma and = in the value"
+)]
+pub struct FieldSelectorError(String);
 
 impl FieldSelector {
     /// The empty selector, which matches every object.
@@ -62,10 +51,9 @@ impl FieldSelector {
         texts.sort_unstable();
         let mut terms = Vec::new();
         for term in texts.into_iter().filter(|term| !term.is_empty()) {
-            let Some((label, operator, value)) = split_term(term) else {
-                return Err(FieldSelectorError::Term { selector: text.to_owned(), term: term.to_owned() });
-            };
-            let value = unescape(value)?;
+            let invalid = || FieldSelectorError(term.to_owned());
+            let (label, operator, value) = split_term(term).ok_or_else(invalid)?;
+            let value = unescape(value).ok_or_else(invalid)?;
             // kube-apiserver drops a term whose label and value are both empty.
             if !(label.is_empty() && value.is_empty()) {
                 terms.push(FieldRequirement { label: label.to_owned(), operator, value });
@@ -170,20 +158,16 @@ fn split_term(term: &str) -> Option<(&str, FieldOperator, &str)> {
     Some((label, FieldOperator::Equals, value.strip_prefix('=').unwrap_or(value)))
 }
 
-fn unescape(text: &str) -> Result<String, FieldSelectorError> {
+/// `None` unless a backslash precedes exactly the special characters.
+fn unescape(text: &str) -> Option<String> {
     let mut value = String::with_capacity(text.len());
     let mut characters = text.chars();
     while let Some(character) = characters.next() {
-        let plain = match character {
-            '\\' => match characters.next() {
-                Some(escaped @ ('\\' | ',' | '=')) => escaped,
-                Some(other) => return Err(FieldSelectorError::Escape(format!("\\{other}"))),
-                None => return Err(FieldSelectorError::Escape("\\".to_owned())),
-            },
-            ',' | '=' => return Err(FieldSelectorError::Unescaped(u32::from(character))),
+        value.push(match character {
+            '\\' => characters.next().filter(|escaped| matches!(escaped, '\\' | ',' | '='))?,
+            ',' | '=' => return None,
             plain => plain,
-        };
-        value.push(plain);
+        });
     }
-    Ok(value)
+    Some(value)
 }

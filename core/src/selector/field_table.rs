@@ -7,9 +7,7 @@ use std::sync::Arc;
 
 use self::builtin::BuiltIn;
 use super::field::{FieldOperator, FieldRequirement, FieldSelector};
-use crate::go_text::quote;
 use crate::resource::GroupVersionResource;
-use crate::status::Status;
 
 const NAME: &str = "metadata.name";
 const NAMESPACE: &str = "metadata.namespace";
@@ -21,8 +19,6 @@ pub struct FieldTable {
     fields: Vec<SelectableField>,
     /// A field, and the one whose value it takes if it is empty.
     pub(crate) fallback: Option<(usize, usize)>,
-    error_style: LabelErrorStyle,
-    group_version: String,
 }
 
 /// A field selector term, resolved against the resource's selectable fields.
@@ -82,36 +78,10 @@ pub struct CustomFields {
     pub json_paths: Vec<String>,
 }
 
-/// An unsupported field label. The messages match kube-apiserver's, which vary by resource.
+/// A field label that the resource does not support.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum FieldLabelError {
-    /// For built-in resources that support only name and namespace.
-    #[error("{} is not a known field selector: only \"{NAME}\", \"{NAMESPACE}\"", quote(.0))]
-    Unknown(String),
-    /// For custom resources and most other built-in resources.
-    #[error("field label not supported: {0}")]
-    Plain(String),
-    /// For Jobs.
-    #[error("field label {} not supported for Job", quote(.0))]
-    Job(String),
-    /// For ResourceSlices.
-    #[error("field label not supported for {group_version}, Kind=ResourceSlice: {label}")]
-    ResourceSlice {
-        /// The requested group and version.
-        group_version: String,
-        /// The unsupported label.
-        label: String,
-    },
-}
-
-/// Selects the [`FieldLabelError`] variant that a resource uses.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum LabelErrorStyle {
-    Unknown,
-    Plain,
-    Job,
-    ResourceSlice,
-}
+#[error("invalid fieldSelector: {0:?} is not a selectable field of this resource")]
+pub struct FieldLabelError(String);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Label {
@@ -124,15 +94,15 @@ impl FieldTable {
     /// The table for a resource. Pass `custom` for a custom resource.
     pub fn of(resource: &GroupVersionResource, custom: Option<&CustomFields>) -> Self {
         match (custom, builtin::find(&resource.group, &resource.resource)) {
-            (Some(custom), _) => Self::of_custom(resource, custom),
-            (None, Some(entry)) => Self::of_built_in(resource, entry),
-            (None, None) => Self::new(resource, LabelErrorStyle::Unknown, true),
+            (Some(custom), _) => Self::of_custom(custom),
+            (None, Some(entry)) => Self::of_built_in(entry),
+            (None, None) => Self::bare(),
         }
     }
 
     /// A generic table with only name and namespace.
     pub fn bare() -> Self {
-        Self::new(&GroupVersionResource::new("", "", ""), LabelErrorStyle::Plain, true)
+        Self::new(true)
     }
 
     /// The selectable fields, as indexed by [`FieldTarget::Field`].
@@ -158,14 +128,8 @@ impl FieldTable {
         Ok(terms)
     }
 
-    fn new(resource: &GroupVersionResource, error_style: LabelErrorStyle, has_namespace: bool) -> Self {
-        let mut table = Self {
-            labels: Vec::new(),
-            fields: Vec::new(),
-            fallback: None,
-            error_style,
-            group_version: resource.api_version(),
-        };
+    fn new(has_namespace: bool) -> Self {
+        let mut table = Self { labels: Vec::new(), fields: Vec::new(), fallback: None };
         table.push_label(NAME, FieldTarget::Name, FieldValue::Written);
         if has_namespace {
             table.push_label(NAMESPACE, FieldTarget::Namespace, FieldValue::Written);
@@ -173,8 +137,8 @@ impl FieldTable {
         table
     }
 
-    fn of_built_in(resource: &GroupVersionResource, entry: &BuiltIn) -> Self {
-        let mut table = Self::new(resource, entry.error_style, entry.has_namespace);
+    fn of_built_in(entry: &BuiltIn) -> Self {
+        let mut table = Self::new(entry.has_namespace);
         for field in entry.fields {
             match field.path {
                 Some(path) => table.push_field(field.label, path, field.numbers, field.value),
@@ -187,8 +151,8 @@ impl FieldTable {
         table
     }
 
-    fn of_custom(resource: &GroupVersionResource, custom: &CustomFields) -> Self {
-        let mut table = Self::new(resource, LabelErrorStyle::Plain, custom.is_namespaced);
+    fn of_custom(custom: &CustomFields) -> Self {
+        let mut table = Self::new(custom.is_namespaced);
         for json_path in &custom.json_paths {
             let label = json_path.strip_prefix('.').unwrap_or(json_path);
             let path: Vec<&str> = label.split('.').collect();
@@ -222,22 +186,10 @@ impl FieldTable {
 
     fn term(&self, requirement: &FieldRequirement) -> Result<FieldTerm, FieldLabelError> {
         let Some(label) = self.label(&requirement.label) else {
-            return Err(self.unsupported_label(&requirement.label));
+            return Err(FieldLabelError(requirement.label.clone()));
         };
         let is_negated = requirement.operator == FieldOperator::NotEquals;
         Ok(label.value.term(label.target, is_negated, &requirement.value))
-    }
-
-    fn unsupported_label(&self, label: &str) -> FieldLabelError {
-        let label = label.to_owned();
-        match self.error_style {
-            LabelErrorStyle::Unknown => FieldLabelError::Unknown(label),
-            LabelErrorStyle::Plain => FieldLabelError::Plain(label),
-            LabelErrorStyle::Job => FieldLabelError::Job(label),
-            LabelErrorStyle::ResourceSlice => {
-                FieldLabelError::ResourceSlice { group_version: self.group_version.clone(), label }
-            }
-        }
     }
 }
 
@@ -253,11 +205,5 @@ impl FieldValue {
             // No object can have this value.
             (Self::Boolean | Self::NonZero, _) => term(FieldTarget::NeverSet, is_negated, "never"),
         }
-    }
-}
-
-impl From<FieldLabelError> for Status {
-    fn from(error: FieldLabelError) -> Self {
-        Self::bad_request(error.to_string())
     }
 }

@@ -8,7 +8,12 @@ mod syntax;
 
 use std::fmt;
 
-pub use parser::{LabelSelectorError, RequirementError, RequirementFault};
+/// A `labelSelector` that cannot be parsed, with its text.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "invalid labelSelector {0:?}; expected valid keys and values, in terms such as app=web,tier in (a,b)"
+)]
+pub struct LabelSelectorError(String);
 
 /// A label selector. All requirements must match; an empty selector matches everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -49,7 +54,7 @@ impl LabelSelector {
 
     /// Parses the `labelSelector` parameter.
     pub fn parse(text: &str) -> Result<Self, LabelSelectorError> {
-        let mut requirements = parser::parse(text)?;
+        let mut requirements = parser::parse(text).ok_or_else(|| LabelSelectorError(text.to_owned()))?;
         requirements.sort();
         requirements.dedup();
         Ok(Self { requirements })

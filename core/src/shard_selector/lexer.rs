@@ -6,7 +6,6 @@
 use std::fmt;
 
 use super::cel::CelError;
-use crate::go_text::quote;
 
 /// A CEL token.
 #[derive(Clone, Debug, PartialEq)]
@@ -79,7 +78,7 @@ impl fmt::Display for Token {
         match self {
             Self::Name(name) => write!(f, "'{name}'"),
             Self::EscapedName(name) => write!(f, "'`{name}`'"),
-            Self::Text(text) => f.write_str(&quote(text)),
+            Self::Text(text) => write!(f, "{text:?}"),
             Self::Other(type_name) | Self::Number(type_name, _) => write!(f, "literal of type {type_name}"),
             Self::Symbol(symbol) => write!(f, "'{symbol}'"),
         }

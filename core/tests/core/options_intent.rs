@@ -3,19 +3,20 @@
 
 use std::time::Duration;
 
+use weir_core::ResourceVersion;
+use weir_core::continue_token::{ContinueToken, KeySpelling, TokenError};
 use weir_core::options::{
-    Freshness, GetIntent, ListAt, ListIntent, ListOptions, ListScope, PageLimit, PathForm, WatchIntent,
-    WatchListGate, WatchTimeout, request_timeout,
+    Freshness, GetIntent, InvalidOption, ListAt, ListIntent, ListOptions, ListScope, PageLimit, PathForm,
+    WatchIntent, WatchTimeout, request_timeout,
 };
 use weir_core::query::Query;
-use weir_core::{ResourceVersion, Status};
 
 const ANY: ListAt = ListAt::Latest(Freshness::Any);
 const CONSISTENT: ListAt = ListAt::Latest(Freshness::Consistent);
 
 fn options(query: &str) -> ListOptions {
     let mut options = ListOptions::decode(&Query::parse(query)).expect("the query decodes");
-    options.validate(WatchListGate::On).unwrap_or_else(|status| panic!("{query}: {}", status.message));
+    options.validate().expect(query);
     options
 }
 
@@ -66,22 +67,17 @@ fn limit_does_not_make_a_single_object_list_exact() {
 }
 
 #[test]
-fn continue_token_is_validated_before_resource_version() {
-    let continued = |query: &str| match list(query) {
-        ListIntent { at: ListAt::Continue(continuation), limit } => (continuation, limit),
-        other => panic!("{query}: {other:?}"),
-    };
-    let decoded = |query: &str| continued(query).0.decode(|token| Ok(token.to_owned()));
-    assert_eq!(decoded("continue=abc").unwrap(), "abc");
-    assert_eq!(decoded("continue=abc&resourceVersion=0").unwrap(), "abc");
+fn a_continue_token_allows_only_resource_version_zero() {
+    let token = ContinueToken::after("a", ResourceVersion::new(7));
+    let page = format!("limit=5&continue={}", token.encode(KeySpelling::Slash));
+    let at = ListAt::Continue(token);
+    assert_eq!(list(&page), ListIntent { at: at.clone(), limit: PageLimit::new(5) });
+    assert_eq!(list(&format!("{page}&resourceVersion=0")), ListIntent { at, limit: None });
+    let error = |query: &str| options(query).list_intent(ListScope::Collection).unwrap_err();
     for version in ["5", "00", "abc"] {
-        let status = decoded(&format!("continue=x&resourceVersion={version}")).unwrap_err();
-        assert_eq!(status.message, "specifying resource version is not allowed when using continue");
+        assert!(matches!(error(&format!("{page}&resourceVersion={version}")), InvalidOption::Combination(_)));
     }
-    let bad = |_: &str| Err::<(), _>(Status::bad_request("bad token"));
-    assert_eq!(continued("continue=x&resourceVersion=5").0.decode(bad).unwrap_err().message, "bad token");
-    assert_eq!(continued("continue=x&limit=5").1, PageLimit::new(5));
-    assert_eq!(continued("continue=x&limit=5&resourceVersion=0").1, None);
+    assert_eq!(error("continue=x"), InvalidOption::Token(TokenError));
 }
 
 #[test]
@@ -114,15 +110,12 @@ fn watch_options_map_to_intents() {
 }
 
 #[test]
-fn invalid_resource_version_messages_match_apiserver() {
-    let text = "resourceVersion: Invalid value: \"-1\": strconv.ParseUint: parsing \"-1\": invalid syntax";
-    let list = options("resourceVersion=-1").list_intent(ListScope::Collection).unwrap_err();
-    assert_eq!(
-        (list.code, list.message.as_ref()),
-        (400, format!("invalid resource version: {text}").as_str())
-    );
-    let watch = options("watch=1&resourceVersion=-1").watch_intent().unwrap_err();
-    assert_eq!((watch.code, watch.reason.as_ref(), watch.message.as_ref()), (400, "BadRequest", text));
+fn a_resource_version_has_no_sign() {
+    for (query, text) in [("resourceVersion=-1", "-1"), ("resourceVersion=%2B1", "+1")] {
+        let error = InvalidOption::Number("resourceVersion", text.to_owned());
+        assert_eq!(options(query).list_intent(ListScope::Collection), Err(error.clone()));
+        assert_eq!(options(&format!("watch=1&{query}")).watch_intent(), Err(error));
+    }
 }
 
 #[test]
@@ -144,10 +137,10 @@ fn shard_selector_is_never_silently_dropped() {
     let shard = |query: &str| options(query).shard_selector();
     assert_eq!(shard("shardSelector="), Ok(None));
     assert!(!options("shardSelector=").has_shard_selector());
-    assert_eq!(shard("shardSelector=%20").unwrap_err().code, 400);
+    assert!(matches!(shard("shardSelector=%20"), Err(InvalidOption::Shard(_))));
     for query in ["shardSelector=bad%zz", "shardSelector=a;b", "shardSelector=&x=%zshardSelector"] {
-        let status = shard(query).unwrap_err();
-        assert_eq!(status.message, "invalid shard selector: the query pair cannot be decoded", "{query}");
+        let message = shard(query).unwrap_err().to_string();
+        assert_eq!(message, "invalid shard selector: the query pair cannot be decoded", "{query}");
         assert!(options(query).has_shard_selector());
     }
     let text = "shardSelector=shardRange(object.metadata.uid,'0x0','0x1')";
@@ -189,18 +182,11 @@ fn parses_request_timeouts() {
     ] {
         assert_eq!(timeout(text), Ok(Duration::from_secs_f64(seconds)), "{text}");
     }
-    for (text, words) in [
-        ("abc", "invalid duration \"abc\""),
-        ("5", "missing unit in duration \"5\""),
-        ("5x", "unknown unit \"x\" in duration \"5x\""),
-        (".s", "invalid duration \".s\""),
-        ("-", "invalid duration \"-\""),
-        ("9223372036854775809", "invalid duration \"9223372036854775809\""),
-        ("2562048h", "invalid duration \"2562048h\""),
-    ] {
-        let status = timeout(text).unwrap_err();
-        assert_eq!(status.code, 400);
-        assert_eq!(status.message, format!("invalid timeout specified in the request URL - time: {words}"));
+    assert_eq!(timeout("-9223372036854775808ns"), Ok(max_timeout));
+    for text in
+        ["abc", "5", "5x", ".s", "-", "1s5", "9223372036854775808ns", "-9223372036854775809ns", "2562048h"]
+    {
+        assert_eq!(timeout(text), Err(InvalidOption::Timeout(text.to_owned())));
     }
 }
 

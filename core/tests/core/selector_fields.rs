@@ -3,19 +3,18 @@
 
 use proptest::prelude::*;
 use weir_core::GroupVersionResource;
-use weir_core::Status;
-use weir_core::options::ListOptions;
+use weir_core::options::{InvalidOption, ListOptions};
 use weir_core::query::Query;
-use weir_core::selector::{CustomFields, FieldSelector, FieldTable, FieldTarget, FieldTerm};
+use weir_core::selector::{CustomFields, FieldLabelError, FieldSelector, FieldTable, FieldTarget, FieldTerm};
 
 fn table(group: &str, version: &str, resource: &str) -> FieldTable {
     let resource = GroupVersionResource::new(group, version, resource);
     FieldTable::of(&resource, None)
 }
 
-fn resolve(table: &FieldTable, text: &str) -> Result<Vec<FieldTerm>, String> {
+fn resolve(table: &FieldTable, text: &str) -> Result<Vec<FieldTerm>, FieldLabelError> {
     let selector = FieldSelector::parse(text).expect("the selector parses");
-    table.resolve(&selector).map_err(|error| Status::from(error).message.into_owned())
+    table.resolve(&selector)
 }
 
 fn term(target: FieldTarget, is_negated: bool, value: &str) -> FieldTerm {
@@ -53,45 +52,23 @@ fn terms_are_split_and_unescaped() {
 }
 
 #[test]
-fn unsupported_label_messages_depend_on_resource() {
-    let default = |label: &str| {
-        format!("\"{label}\" is not a known field selector: only \"metadata.name\", \"metadata.namespace\"")
-    };
-    for (group, version, resource, label, words) in [
-        ("", "v1", "pods", "spec.foo", "field label not supported: spec.foo".to_owned()),
-        ("", "v1", "pods", "", "field label not supported: ".to_owned()),
-        ("", "v1", "nodes", "metadata.namespace", "field label not supported: metadata.namespace".to_owned()),
-        ("", "v1", "namespaces", "name", "field label not supported: name".to_owned()),
-        ("", "v1", "secrets", "Type", "field label not supported: Type".to_owned()),
-        ("", "v1", "configmaps", "data", default("data")),
-        ("", "v1", "persistentvolumes", "name", default("name")),
-        ("apps", "v1", "replicasets", "status.replicas", default("status.replicas")),
-        ("batch", "v1", "cronjobs", "status.successful", default("status.successful")),
-        ("batch", "v1", "jobs", "a\"b", "field label \"a\\\"b\" not supported for Job".to_owned()),
-        (
-            "resource.k8s.io",
-            "v1beta2",
-            "resourceslices",
-            "metadata.namespace",
-            "field label not supported for resource.k8s.io/v1beta2, Kind=ResourceSlice: metadata.namespace"
-                .to_owned(),
-        ),
-        (
-            "certificates.k8s.io",
-            "v1",
-            "podcertificaterequests",
-            "metadata.namespace",
-            "field label not supported: metadata.namespace".to_owned(),
-        ),
+fn selectable_labels_depend_on_resource() {
+    for (group, resource, label) in [
+        ("", "pods", "spec.foo"),
+        ("", "pods", ""),
+        ("", "nodes", "metadata.namespace"),
+        ("", "namespaces", "name"),
+        ("", "secrets", "Type"),
+        ("", "configmaps", "data"),
+        ("", "persistentvolumes", "name"),
+        ("apps", "replicasets", "status.replicas"),
+        ("batch", "cronjobs", "status.successful"),
+        ("resource.k8s.io", "resourceslices", "metadata.namespace"),
+        ("certificates.k8s.io", "podcertificaterequests", "metadata.namespace"),
     ] {
-        let table = table(group, version, resource);
-        assert_eq!(resolve(&table, &format!("{label}=x")), Err(words), "{resource} {label}");
+        let error = resolve(&table(group, "v1", resource), &format!("{label}=x")).expect_err(resource);
+        assert!(error.to_string().contains(&format!("{label:?} is not a selectable field")), "{error}");
     }
-    // The first unsupported label in sort order is reported.
-    assert_eq!(
-        resolve(&table("", "v1", "pods"), "zed=1,abc=2"),
-        Err("field label not supported: abc".to_owned())
-    );
 }
 
 #[test]
@@ -204,12 +181,9 @@ fn custom_resources_use_their_selectable_fields() {
         resolve(&namespaced, "spec.size=5,metadata.namespace=a"),
         Ok(vec![term(FieldTarget::Namespace, false, "a"), term(FieldTarget::Field(1), false, "5")])
     );
-    assert_eq!(resolve(&namespaced, ".spec.size=5"), Err("field label not supported: .spec.size".to_owned()));
+    resolve(&namespaced, ".spec.size=5").unwrap_err();
     let cluster = FieldTable::of(&resource, Some(&custom(false)));
-    assert_eq!(
-        resolve(&cluster, "metadata.namespace="),
-        Err("field label not supported: metadata.namespace".to_owned())
-    );
+    resolve(&cluster, "metadata.namespace=").unwrap_err();
     assert_eq!(cluster.fields()[0].path, ["spec", "color"]);
 }
 
@@ -217,10 +191,7 @@ fn custom_resources_use_their_selectable_fields() {
 fn name_in_url_restricts_the_selector() {
     let pods = table("", "v1", "pods");
     let terms = |query: &str, name: Option<&str>| {
-        ListOptions::decode(&Query::parse(query))
-            .unwrap()
-            .field_terms(&pods, name)
-            .map_err(|status| status.message)
+        ListOptions::decode(&Query::parse(query)).unwrap().field_terms(&pods, name)
     };
     let named = term(FieldTarget::Name, false, "p");
     assert_eq!(terms("", None), Ok(vec![]));
@@ -230,12 +201,10 @@ fn name_in_url_restricts_the_selector() {
         Ok(vec![named, term(FieldTarget::Field(0), false, "n")])
     );
     for selector in ["metadata.name%3Dq", "spec.host%3Dn", "metadata.name!%3Dp"] {
-        assert_eq!(
-            terms(&format!("fieldSelector={selector}"), Some("p")),
-            Err("fieldSelector metadata.name doesn't match requested name".into())
-        );
+        let terms = terms(&format!("fieldSelector={selector}"), Some("p"));
+        assert!(matches!(terms, Err(InvalidOption::Combination(_))), "{selector}");
     }
-    assert_eq!(terms("fieldSelector=a%3Db", Some("p")), Err("field label not supported: a".into()));
+    assert!(matches!(terms("fieldSelector=a%3Db", Some("p")), Err(InvalidOption::FieldLabel(_))));
 }
 
 proptest! {

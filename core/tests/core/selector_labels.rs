@@ -1,5 +1,5 @@
-//! Tests the canonical form and matching of label selectors. `options_vectors.rs` covers the recorded error
-//! messages.
+//! Tests the canonical form and matching of label selectors. `options_vectors.rs` has the invalid
+//! selectors that were recorded.
 
 use std::collections::BTreeMap;
 
@@ -100,14 +100,13 @@ fn equivalent_spellings_have_one_canonical_form() {
 }
 
 #[test]
-fn reports_all_invalid_values_together() {
-    let text = LabelSelector::parse("a in (-b,-a)").unwrap_err().to_string();
-    assert!(
-        text.starts_with("unable to parse requirement: [values[0][a]: Invalid value: \"-a\": a valid label")
-    );
-    assert!(text.contains(", values[1][a]: Invalid value: \"-b\": a valid label") && text.ends_with(']'));
-    let text = LabelSelector::parse("a>-x").unwrap_err().to_string();
-    assert!(text.contains("must be an integer, values[0][a]: Invalid value: \"-x\""), "{text}");
+fn declines_stray_tokens_and_invalid_values() {
+    for text in
+        ["a in (b,-a)", "a in (b c)", "a in (b", "a in b", "a=(", "a=b c", "a b", "a,", "!", "a>", "a>-1"]
+    {
+        let message = LabelSelector::parse(text).expect_err(text).to_string();
+        assert!(message.starts_with(&format!("invalid labelSelector {text:?}")), "{message}");
+    }
 }
 
 #[test]

@@ -6,6 +6,7 @@
 
 use serde_json::Value;
 use weir_core::Status;
+use weir_core::options::InvalidOption;
 use weir_core::shard_selector::{ShardField, ShardSelector, ShardSelectorError};
 
 const VECTORS: &str = include_str!("../data/shard_selector.jsonl");
@@ -115,7 +116,7 @@ fn double_negations_and_receivers_are_ignored() {
 /// SH-03: the response is a 400 that names the problem, not a 500.
 #[test]
 fn invalid_selector_is_bad_request() {
-    let status = Status::from(ShardSelectorError::Empty);
+    let status = Status::from(InvalidOption::from(ShardSelectorError::Empty));
     assert_eq!((status.code, status.reason.as_ref()), (400, "BadRequest"));
     assert!(status.message.starts_with("invalid shard selector: empty shard selector"));
 }

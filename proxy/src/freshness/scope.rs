@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use weir_core::Status;
 use weir_core::interest::{Interest, Scope};
-use weir_core::options::{ListOptions, ListScope};
+use weir_core::options::{InvalidOption, ListOptions, ListScope};
 use weir_core::selector::{FieldTarget, FieldTerm};
 
 use crate::mirror::Mirror;
@@ -22,7 +21,7 @@ pub(crate) fn resolve_scope(
     options: &ListOptions,
     namespace: Option<&str>,
     name: Option<&str>,
-) -> Result<ReadScope, Status> {
+) -> Result<ReadScope, InvalidOption> {
     let spec = mirror.spec();
     let fields = options.field_terms(spec.schema.table(), name)?;
     let exact = |target: FieldTarget| {

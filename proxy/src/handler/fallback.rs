@@ -78,12 +78,16 @@ impl Proxy {
         let needs_filter = has_shard_selector && !self.is_never_mirrored(context, pass, &admission);
 
         // Anyone can invent a token, so those that upstream has not accepted have a limiter of their own.
-        let FlowControl { fallback, unaccepted, .. } = &self.flow_control;
+        let FlowControl { fallback, unaccepted, invalid, .. } = &self.flow_control;
         let is_known_caller = is_allowed || (is_undecided && self.authorizer.is_accepted(context.parts));
-        let limiter = if is_known_caller { fallback } else { unaccepted };
+        let (limiter, alternative) = match pass {
+            Pass::Invalid => (invalid, Alternative::Invalid),
+            _ if is_known_caller => (fallback, Alternative::None),
+            _ => (unaccepted, Alternative::None),
+        };
         let permit = match admission {
             Admission::Free => None,
-            Admission::Limited(size) => Some(context.take_place(limiter, size, Alternative::None).await?),
+            Admission::Limited(size) => Some(context.take_place(limiter, size, alternative).await?),
             Admission::PresumedLarge => {
                 Some(context.take_place(limiter, ListSize::Large, Alternative::Review).await?)
             }

@@ -58,7 +58,7 @@ pub(crate) struct ListRequest<'a> {
 pub(crate) fn exact_revision(at: &ListAt) -> Option<ResourceVersion> {
     match at {
         ListAt::Exact(at) => Some(*at),
-        ListAt::Continue(continuation) => match continuation.decode(ContinueToken::decode).ok()?.rv {
+        ListAt::Continue(token) => match token.rv {
             TokenVersion::At(at) => Some(at),
             TokenVersion::Latest => None,
         },
@@ -126,9 +126,8 @@ impl ListRequest<'_> {
                 self.check_stored(*at).await?;
                 Ok((self.newest(Freshness::NotOlderThan(*at)).await?, None))
             }
-            ListAt::Continue(continuation) => {
-                let token = continuation.decode(ContinueToken::decode).map_err(ListOutcome::Refuse)?;
-                let start = Some(self.start(&token));
+            ListAt::Continue(token) => {
+                let start = Some(self.start(token));
                 match token.rv {
                     TokenVersion::At(at) => match self.exactly(at).await {
                         // An earlier page may have come from upstream, and the feed's probes may be failing.

@@ -89,7 +89,7 @@ impl RequestContext<'_> {
         timeout.saturating_sub(self.received.elapsed())
     }
 
-    /// `None` if the options are invalid, which upstream rejects at no cost.
+    /// `None` if the options are invalid.
     pub(super) fn watch_intent(&self) -> Option<WatchIntent> {
         self.request.valid_options()?.watch_intent().ok()
     }

@@ -87,7 +87,9 @@ impl Outcome {
             Self::Delegate(Delegation { pass: Pass::TooOld, .. }) if request.is_watch() => {
                 guard.charge_expired_watch();
             }
-            Self::RelayDenial(..) | Self::RelayNotFound(..) => guard.charge_rejection(),
+            Self::Delegate(Delegation { pass: Pass::Invalid, .. })
+            | Self::RelayDenial(..)
+            | Self::RelayNotFound(..) => guard.charge_rejection(),
             Self::Respond(_) | Self::Delegate(_) => {}
         }
     }

@@ -1,7 +1,7 @@
 //! Takes a read's place in the fallback limiter.
 //!
 //! A list takes a free place, and otherwise queues. A watch takes a watch's place, and then waits for the place of a list
-//! if it has initial events.
+//! if it has initial events, or options that weir cannot read.
 
 use std::future::pending;
 use std::time::Duration;
@@ -26,6 +26,9 @@ pub(super) enum Alternative {
     /// A slow review ends. The read queues only while its size is unknown, so that the many small lists of a starting
     /// controller do not all wait for a webhook's timeout.
     Review,
+    /// Upstream rejects the read as invalid. A list always queues, since only the queue heeds the size of an earlier
+    /// response that upstream has sent after all.
+    Invalid,
 }
 
 impl RequestContext<'_> {
@@ -54,7 +57,7 @@ impl RequestContext<'_> {
         };
         let list = if size == ListSize::Large {
             self.queue(limiter, size, Duration::ZERO).await?
-        } else if matches!(self.watch_intent(), Some(WatchIntent::State { .. })) {
+        } else if matches!(self.watch_intent(), Some(WatchIntent::State { .. }) | None) {
             // The places of watches bound these waits, so they do not count against the queue.
             let size = if request.reads_everything() { ListSize::Large } else { ListSize::guess(request) };
             self.wait_for_list(limiter, size, Duration::ZERO).await?
@@ -75,6 +78,7 @@ impl RequestContext<'_> {
             Alternative::Load { takes_free_place: false, delay } => {
                 return self.queue(limiter, size, delay).await;
             }
+            Alternative::Invalid => return self.queue(limiter, size, Duration::ZERO).await,
             Alternative::Load { delay, .. } => delay,
             _ => Duration::ZERO,
         };
@@ -86,7 +90,7 @@ impl RequestContext<'_> {
         let may_queue = || match alternative {
             Alternative::None => size != ListSize::Large,
             Alternative::Review => limiter.known_size(ListKey::of(self.request)) != Some(ListSize::Large),
-            Alternative::Load { .. } | Alternative::Memory => true,
+            Alternative::Load { .. } | Alternative::Memory | Alternative::Invalid => true,
         };
         if !may_queue() {
             return Err(rejection);
@@ -128,8 +132,8 @@ mod tests {
     use tokio::time::{Instant, advance};
 
     use super::*;
-    use crate::flow_control::ClientLimiter;
     use crate::flow_control::fallback::LARGE_RESPONSE_BYTES;
+    use crate::flow_control::{ClientLimiter, RequestGuard};
     use crate::request::ReadRequest;
 
     #[tokio::test(start_paused = true)]
@@ -163,6 +167,27 @@ mod tests {
             drop(in_flight);
             let other_client = Some(client.wrapping_add(1));
             assert_eq!(limiter.list(ListSize::Large, other_client).is_err(), is_seen);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn invalid_lists_go_one_at_a_time_once_upstream_has_sent_a_large_response() {
+        let (parts, ()) =
+            Request::get("/api/v1/pods?fieldSelector=spec.later%3Da").body(()).unwrap().into_parts();
+        let request = ReadRequest::parse(&parts, false).unwrap();
+        let context = RequestContext {
+            parts: &parts,
+            request: &request,
+            guard: &RequestGuard::unlimited(),
+            received: Instant::now(),
+            load_timeout: Duration::from_secs(10),
+        };
+        for (bytes, is_admitted) in [(LARGE_RESPONSE_BYTES - 1, true), (LARGE_RESPONSE_BYTES, false)] {
+            let limiter = FallbackLimiter::new(50);
+            limiter.record_size(ListKey::of(&request), bytes);
+            let take_place = || context.take_place(&limiter, ListSize::Small, Alternative::Invalid);
+            let _in_flight = take_place().await.unwrap();
+            assert_eq!(take_place().await.is_ok(), is_admitted, "{bytes} bytes");
         }
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use http::{HeaderValue, Response};
 use weir_core::mirror::Health;
-use weir_core::options::{Freshness, GetIntent, ListOptions, PathForm, WatchListGate, request_timeout};
+use weir_core::options::{Freshness, GetIntent, ListOptions, PathForm, request_timeout};
 use weir_core::{ObjectKey, Status};
 
 use super::verdict::Verdict;
@@ -115,8 +115,11 @@ impl MirrorRead<'_> {
         path: PathForm,
     ) -> Result<Verdict, Status> {
         let mut options = ListOptions::decode(&self.context.request.query)?;
-        options.validate(WatchListGate::On)?;
-        let scope = resolve_scope(&self.mirror, &options, namespace, name)?;
+        options.validate()?;
+        let scope = match resolve_scope(&self.mirror, &options, namespace, name) {
+            Ok(scope) => scope,
+            Err(error) => return self.context.decline(error),
+        };
         let read = async {
             if options.is_watch(path) {
                 self.watch(&scope, &options).await

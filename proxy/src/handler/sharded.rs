@@ -30,6 +30,10 @@ use crate::request::{ReadRequest, shard_selector_not_acceptable};
 use crate::response::status;
 use crate::shard_prefix::{Collection, Naming, ShardPrefix};
 
+/// The extension of a request whose path had a prefix.
+#[derive(Clone, Copy, Debug)]
+struct UnderPrefix;
+
 /// The extension of a read that its prefix filters.
 #[derive(Clone, Copy, Debug)]
 struct FilteredByPrefix;
@@ -42,6 +46,7 @@ impl Proxy {
         read: Result<ReadRequest, Pass>,
         prefix: &ShardPrefix,
     ) -> (Outcome, Option<RequestGuard>) {
+        parts.extensions.insert(UnderPrefix);
         let collection = match ShardPrefix::collection(parts) {
             Err(status) => return (Outcome::error(parts, &status), None),
             Ok(None) => return self.admit_and_serve(parts, &read).await,
@@ -245,6 +250,11 @@ pub(super) fn filter_for(info: &RequestInfo) -> MustBeFiltered {
     }
 }
 
+/// Whether the request's path had a prefix, even one that does not filter it.
+pub(super) fn has_prefix(parts: &Parts) -> bool {
+    parts.extensions.get::<UnderPrefix>().is_some()
+}
+
 fn is_prefixed(parts: &Parts) -> bool {
     parts.extensions.get::<FilteredByPrefix>().is_some()
 }
@@ -252,7 +262,8 @@ fn is_prefixed(parts: &Parts) -> bool {
 /// Fails unless an apiserver with the feature would apply the selector. It silently drops one that it cannot decode.
 fn check_selector(query: &Query, reason: PassReason) -> Result<(), Status> {
     refuse_controller_uid(query, reason)?;
-    ListOptions::decode(query)?.shard_selector().map(drop)
+    ListOptions::decode(query)?.shard_selector()?;
+    Ok(())
 }
 
 /// Fails if the selector hashes a field that only weir knows.

@@ -24,7 +24,7 @@ pub(super) enum Verdict {
 pub(super) enum Admission {
     /// No permit: no mirror is meant to serve the read, or weir could not check its caller at all.
     Free,
-    /// A mirror should have served the read, so it needs a permit.
+    /// The read needs a permit, because a mirror should have served it, or weir takes it for invalid.
     Limited(ListSize),
     /// The read's review is slow, and nothing shows the read to be small.
     PresumedLarge,
@@ -37,7 +37,7 @@ pub(super) enum Admission {
 pub(super) enum Access<'a> {
     Allowed(&'a Permit),
     Missing(NoPermit),
-    /// weir has not asked, because it has no mirror of the resource.
+    /// weir has not asked, because no mirror would serve the read.
     Unchecked,
 }
 

@@ -131,7 +131,7 @@ impl AuthorizedRequest {
         }
         let timeout = match request_timeout(&self.query, REQUEST_TIMEOUT) {
             Ok(timeout) => timeout,
-            Err(status) => return Reply::Failure(status),
+            Err(error) => return Reply::Failure(error.into()),
         };
         let timed_out = || Reply::Text(504, response::PLAIN, DEADLINE_BODY.to_owned());
         // Below the timer's resolution.

@@ -5,7 +5,7 @@
 use std::num::IntErrorKind;
 
 use weir_core::continue_token::{ContinueToken, TokenVersion};
-use weir_core::options::{ListOptions, WatchListGate};
+use weir_core::options::{InvalidOption, ListOptions};
 use weir_core::query::Query;
 use weir_core::selector::{CustomFields, FieldSelector, FieldTable};
 use weir_core::{ResourceVersion, Status};
@@ -37,7 +37,7 @@ impl ValidatedOptions {
         let inner = &request.inner;
         let form = ResponseFormat::negotiate(&inner.parts.headers, &inner.query, &request.info)?;
         let mut list = ListOptions::decode(&inner.query)?;
-        list.validate(WatchListGate::On)?;
+        list.validate().map_err(|error| Status::new(422, "Invalid", error.to_string()))?;
         check_fields(request, &list.field_selector)?;
         if let Some(name) = &request.target.name {
             list.field_selector = selector_for_name(&list.field_selector, name)?;
@@ -169,7 +169,8 @@ pub(super) fn selected_name(query: &Query) -> Option<String> {
 fn list_version(options: &ListOptions, head: ResourceVersion) -> Result<(ListVersion, String), Status> {
     let text = &*options.resource_version;
     if !options.continue_token.is_empty() {
-        let ContinueToken { rv, start } = ContinueToken::decode(&options.continue_token)?;
+        let ContinueToken { rv, start } =
+            ContinueToken::decode(&options.continue_token).map_err(InvalidOption::from)?;
         let any = match text {
             "" => AnyState::NotAsked,
             "0" => AnyState::Asked,
@@ -212,11 +213,11 @@ fn selector_for_name(selector: &FieldSelector, name: &str) -> Result<FieldSelect
 }
 
 /// Rejects field labels that the resource does not support.
-fn check_fields(request: &ResourceRequest, selector: &FieldSelector) -> Result<(), Status> {
+fn check_fields(request: &ResourceRequest, selector: &FieldSelector) -> Result<(), InvalidOption> {
     let info = &request.info;
     let custom = info.is_custom().then(|| CustomFields {
         is_namespaced: info.is_namespaced(),
         json_paths: info.selectable.iter().map(|path| format!(".{path}")).collect(),
     });
-    FieldTable::of(&info.gvr, custom.as_ref()).resolve(selector).map(drop).map_err(Status::from)
+    FieldTable::of(&info.gvr, custom.as_ref()).resolve(selector).map(drop).map_err(InvalidOption::from)
 }

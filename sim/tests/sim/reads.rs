@@ -42,11 +42,19 @@ async fn pages_follow_their_tokens() {
 }
 
 #[tokio::test]
-async fn option_errors_match_kube_apiserver() {
+async fn errors_have_the_code_of_kube_apiserver_and_name_their_cause() {
     let fixture = Fixture::start().await;
     for (path, code, message) in [
-        ("/api/v1/pods?limit=abc", 400, "strconv.ParseInt: parsing \"abc\": invalid syntax"),
-        ("/api/v1/pods?fieldSelector=spec.foo%3Dx", 400, "field label not supported: spec.foo"),
+        (
+            "/api/v1/pods?limit=abc",
+            400,
+            "invalid limit \"abc\"; expected a decimal integer in the parameter's range",
+        ),
+        (
+            "/api/v1/pods?fieldSelector=spec.foo%3Dx",
+            400,
+            "invalid fieldSelector: \"spec.foo\" is not a selectable field of this resource",
+        ),
         (
             "/api/v1/pods?resourceVersion=abc",
             400,
@@ -57,11 +65,7 @@ async fn option_errors_match_kube_apiserver() {
             500,
             "resourceVersion: Invalid value: \"abc\": strconv.ParseUint: parsing \"abc\": invalid syntax",
         ),
-        (
-            "/api/v1/pods?sendInitialEvents=1",
-            422,
-            "ListOptions.meta.k8s.io \"\" is invalid: sendInitialEvents: Forbidden: sendInitialEvents is forbidden for list",
-        ),
+        ("/api/v1/pods?sendInitialEvents=1", 422, "invalid options: sendInitialEvents needs watch=true"),
         ("/api/v1/namespaces/default/pods/nope", 404, "pods \"nope\" not found"),
         ("/api/v1/nope", 404, "the server could not find the requested resource"),
     ] {
@@ -210,7 +214,7 @@ async fn timeout_parameter_is_honored() {
     let (code, text) = fixture.client(0).text("/api/v1/pods?resourceVersion=99999&timeout=10ms").await;
     assert_eq!((code, text.as_str()), (504, weir_core::status::DEADLINE_BODY));
     let (code, text) = fixture.client(0).text("/api/v1/pods?timeout=5").await;
-    assert!(code == 400 && text.contains("missing unit in duration"), "{text}");
+    assert!(code == 400 && text.contains("invalid timeout"), "{text}");
 }
 
 #[tokio::test]

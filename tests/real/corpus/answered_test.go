@@ -24,8 +24,13 @@ var readPath = regexp.MustCompile(`^/(?:api|apis/([^/]+))/(v[^/]+)(?:/watch)?(?:
 // checkSource describes a request that was forwarded although a mirror had to serve it, or returns "". A mirror
 // must serve lists, watches and gets with a resourceVersion whenever upstream returns objects of a mirrored
 // resource in a supported encoding and weir can authorize the client, unless the request has an unknown part.
+// It also describes an invalid read that weir has rejected itself although it has no shard selector.
 func (p *comparer) checkSource(ctx context.Context, r row, request compare.Request, pair responsePair) string {
 	by := pair.got.Header.Get(client.AnsweredByHeader)
+	isInvalid := pair.got.Status == http.StatusBadRequest || pair.got.Status == http.StatusUnprocessableEntity
+	if !p.weir.Plain && isInvalid && client.FromMirror(pair.got.Header) && !strings.Contains(request.Path, "shardSelector") {
+		return fmt.Sprintf("answered by %q, want upstream's own error", by)
+	}
 	if p.weir.Plain || client.FromMirror(pair.got.Header) || !p.isMirrored(r, request) {
 		return ""
 	}

@@ -44,7 +44,7 @@ func readRows(t *testing.T) []row {
 		}
 		rows = append(rows, row{columns[0], columns[1], columns[2], rowHeader(columns[3]), columns[4], columns[6]})
 	}
-	const recorded = 595
+	const recorded = 596
 	if len(rows) <= recorded {
 		t.Fatalf("%d rows, want those recorded, %d, and those found", len(rows), recorded)
 	}

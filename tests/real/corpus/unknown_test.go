@@ -3,6 +3,8 @@
 package corpus
 
 import (
+	"encoding/base64"
+	"encoding/json"
 	"net/url"
 	"regexp"
 	"strings"
@@ -21,7 +23,7 @@ func sourceIfUnknown(request compare.Request) string {
 	switch {
 	case request.Option("shardSelector") != "" && !isGet(request):
 		return "" // upstream may ignore the selector, so a mirror serves it all the same
-	case hasUnknownParameter(request):
+	case hasUnknownParameter(request), hasUnknownTokenField(request):
 		return "passed; options"
 	case hasUnknownMedia(request):
 		return "passed; encoding"
@@ -35,6 +37,21 @@ func hasUnknownParameter(request compare.Request) bool {
 	query, _ := url.ParseQuery(rawQuery) // the valid pairs are returned beside an error
 	for name := range query {
 		if !knownParameter.MatchString(name) {
+			return true
+		}
+	}
+	return false
+}
+
+// hasUnknownTokenField reports whether a list has a continue token with a field that upstream does not write.
+func hasUnknownTokenField(request compare.Request) bool {
+	plain, err := base64.RawURLEncoding.DecodeString(request.Option("continue"))
+	var fields map[string]any
+	if err != nil || json.Unmarshal(plain, &fields) != nil || request.IsWatch() || isGet(request) {
+		return false
+	}
+	for name := range fields {
+		if name != "v" && name != "rv" && name != "start" {
 			return true
 		}
 	}

@@ -48,7 +48,7 @@ func assertConfiguredHeaders(t *testing.T, c *client.Client) {
 	direct := plane.Upstream(cluster.AdminToken, "inputs")
 	defer direct.Close()
 	for origin, count := range map[string]int{"": 1, "https://dash.test": 6, "http://dash.test": 6, "https://other.test": 1} {
-		for _, path := range []string{listPath, listPath + "&watch=1", listPath + "&limit=x", "/api/v1/namespaces/default?resourceVersion=0"} {
+		for _, path := range []string{listPath, listPath + "&watch=1", listPath + "&shardSelector=x", "/api/v1/namespaces/default?resourceVersion=0"} {
 			got, isMirrored := configuredHeaders(t, c, path, origin)
 			want, _ := configuredHeaders(t, direct, path, origin)
 			if !isMirrored || len(want) != count || fmt.Sprint(got) != fmt.Sprint(want) {

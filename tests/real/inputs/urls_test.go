@@ -48,10 +48,10 @@ func TestRejectedURLsNameTheRemedy(t *testing.T) {
 			t.Errorf("%.80s: %d %s", path, got.Status, got.Body)
 		}
 	}
-	// The last is a 400 of the handler, which must stay as it is.
+	// The last is a 400 of the apiserver, which must stay as it is.
 	for _, path := range []string{longest, listPath + "&labelSelector=size%3E4", listPath + "&limit=x"} {
 		got, want := send(w.Endpoint(0), path), send(plane.A.Direct(), path)
-		if !client.FromMirror(got.Header) || got.Status != want.Status || (got.Status != http.StatusOK && string(got.Body) != string(want.Body)) {
+		if client.FromMirror(got.Header) != (want.Status == http.StatusOK) || got.Status != want.Status || (got.Status != http.StatusOK && string(got.Body) != string(want.Body)) {
 			t.Errorf("%.80s: %d from %q: %s", path, got.Status, got.Header.Get(client.AnsweredByHeader), client.Excerpt(got.Body))
 		}
 	}

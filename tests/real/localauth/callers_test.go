@@ -108,6 +108,10 @@ func (o outcome) isServedByMirror() bool {
 
 // wasPermitted reports whether weir got past authorization, even if it then failed or passed the request.
 func (o outcome) wasPermitted() bool {
+	if o.answeredBy == "passed; options" {
+		// weir passes most invalid reads before authorization. A wrong local allow of the others shows in its counter.
+		return !o.isRefused()
+	}
 	return o.answeredBy != "passed; no permit" && o.answeredBy != "passed; not a read of objects"
 }
 

@@ -301,7 +301,7 @@ func TestNG03_ProtobufWatchErrorsAreFramed(t *testing.T) {
 	}
 	for _, path := range []string{"/api/v1/configmaps?resourceVersion=x", "/api/v1/configmaps?continue=x"} {
 		weirResult, upstreamResult := getAs(t, weirClient(t, cluster.AdminToken), client.Protobuf, path), getAs(t, upstreamClient(t, cluster.AdminToken), client.Protobuf, path)
-		assertSameError(t, path, weirResult, upstreamResult)
+		assertSameResponse(t, path, weirResult, upstreamResult)
 	}
 }
 

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"regexp"
 	"strings"
 	"testing"
@@ -153,7 +152,7 @@ func TestSE08_WatchAppliesListSelectors(t *testing.T) {
 	}
 }
 
-// badQueries fail validation. weir's response must equal upstream's.
+// badQueries fail validation. weir must pass them through.
 var badQueries = []string{
 	"limit=abc", "limit=", "timeoutSeconds=abc", "timeoutSeconds=1.5", "resourceVersion=abc", "resourceVersion=-1",
 	"resourceVersionMatch=Exact", "resourceVersionMatch=exact&resourceVersion=5", "resourceVersionMatch=Exact&resourceVersion=0",
@@ -166,7 +165,7 @@ var badQueries = []string{
 	"watch=1&resourceVersionMatch=Exact&resourceVersion=5", "watch=1&sendInitialEvents=true",
 	"watch=1&sendInitialEvents=true&resourceVersionMatch=Exact", "watch=1&resourceVersionMatch=NotOlderThan&resourceVersion=5",
 	"watch=1&timeoutSeconds=x&resourceVersion=0", "watch=1&fieldSelector=spec.nothing%3Dx&resourceVersion=0",
-	"watch=1&limit=x", "watch=1&labelSelector=%3D", "timeout=abc&resourceVersion=0",
+	"watch=1&limit=x", "watch=1&labelSelector=%3D", "watch=1&resourceVersion=abc", "timeout=abc&resourceVersion=0",
 }
 
 // TestValidationErrorsMatchUpstream compares the complete error responses.
@@ -181,32 +180,10 @@ func TestValidationErrorsMatchUpstream(t *testing.T) {
 				if want.Status < 400 {
 					t.Fatalf("upstream accepted %s: %d", request.Path, want.Status)
 				}
-				assertSameError(t, request.Path, weir.Must(t, request), want)
+				got := weir.Must(t, request)
+				assertSameResponse(t, request.Path, got, want)
+				assertPassthrough(t, request.Path, got.Header)
 			}
 		}
-	}
-}
-
-// assertSameError compares two error responses. Kubernetes 1.31 responds to a malformed resourceVersion with 500, where
-// later releases and weir respond with 400.
-func assertSameError(t testing.TB, description string, got, want client.Response) {
-	t.Helper()
-	isMalformedRevision := want.Status == http.StatusInternalServerError && bytes.Contains(want.Body, []byte("strconv.ParseUint"))
-	if !modes.IsOldest() || !isMalformedRevision || got.Status != http.StatusBadRequest {
-		assertSameResponse(t, description, got, want)
-	}
-}
-
-// TestWatchWithABadRevisionIsABadRequest covers an intended difference: upstream returns 500.
-func TestWatchWithABadRevisionIsABadRequest(t *testing.T) {
-	t.Parallel()
-	want := 400
-	if plane.Weir.Plain {
-		want = 500
-	}
-	_, err := weirClient(t, cluster.AdminToken).Watch(t.Context(), configMaps.collectionPath("lock")+"?watch=1&resourceVersion=abc")
-	var rejected *client.StatusError
-	if !errors.As(err, &rejected) || rejected.Answer.Status != want {
-		t.Errorf("got %v, want %d", err, want)
 	}
 }

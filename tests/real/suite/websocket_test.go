@@ -199,14 +199,19 @@ func TestUG01_WebSocketWatchErrors(t *testing.T) {
 	noOrigin.Del("Origin")
 	nobody := browserHeaders()
 	nobody.Set("Authorization", "Bearer "+cluster.BobToken)
-	for description, header := range map[string]http.Header{"a wrong token": unauthenticated, "no origin": noOrigin, "no right": nobody, "a bad selector": browserHeaders()} {
-		path := path
-		if description == "a bad selector" {
-			path = configMaps.collectionPath("lock") + "?watch=1&labelSelector=%3D%3D%3D"
-		}
+	for description, c := range map[string]struct {
+		path   string
+		header http.Header
+	}{
+		"a wrong token":  {path, unauthenticated},
+		"no origin":      {path, noOrigin},
+		"no right":       {path, nobody},
+		"a bad selector": {path + "&labelSelector=%3D%3D%3D", browserHeaders()},
+		"a bad revision": {configMaps.collectionPath("lock") + "?watch=1&resourceVersion=abc", browserHeaders()},
+	} {
 		var codes [2]int
 		for i, endpoint := range []client.Endpoint{endpoint(t), plane.B.Direct()} {
-			_, response, err := webSocket(t, endpoint, path, header)
+			_, response, err := webSocket(t, endpoint, c.path, c.header)
 			if !errors.Is(err, websocket.ErrBadHandshake) {
 				t.Fatalf("%s, %s: %v", endpoint.Name, description, err)
 			}
@@ -215,15 +220,6 @@ func TestUG01_WebSocketWatchErrors(t *testing.T) {
 		if codes[0] != codes[1] || codes[0] < 400 {
 			t.Errorf("%s: status %d, upstream %d", description, codes[0], codes[1])
 		}
-	}
-
-	// This is a documented difference: upstream returns 500.
-	_, response, err := webSocket(t, endpoint(t), configMaps.collectionPath("lock")+"?watch=1&resourceVersion=abc", browserHeaders())
-	if !errors.Is(err, websocket.ErrBadHandshake) {
-		t.Fatalf("a malformed resourceVersion: %v", err)
-	}
-	if !plane.Weir.Plain && response.StatusCode != http.StatusBadRequest {
-		t.Errorf("a malformed resourceVersion: status %d, want 400", response.StatusCode)
 	}
 }
 

@@ -56,7 +56,7 @@ async fn only_requests_served_by_a_mirror_are_audited() {
     assert_eq!(bob.get("/api/v1/namespaces/team-1/configmaps?resourceVersion=0").await.code, 403);
     let mut watch = bob.watch(&format!("{OWN}&watch=1&timeoutSeconds=1")).await.assert_mirrored();
     while watch.next().await != Event::End {}
-    world.client.get(&format!("{OWN}&fieldSelector=nonsense%3D1")).await.assert_status(400, "BadRequest");
+    world.client.get(&format!("{OWN}&shardSelector=nonsense")).await.assert_status(400, "BadRequest");
     let events = wait_for_events(&world, 4).await;
     let summary = |event: &Value| {
         let field = |path: &str| event.pointer(path).unwrap().to_string();

@@ -29,6 +29,7 @@ async fn the_request_itself_is_the_cause() {
         (admin, "/api/v1/namespaces/team-0/events/a", Pass::NeverMirrored),
         (admin, "/api/v1/services", Pass::NotNamed),
         (admin, "/api/v1/pods?later=1", Pass::UnknownParameter),
+        (admin, "/api/v1/pods?limit=x", Pass::Invalid),
         (admin, "/api/v1/nodes/node-0", Pass::ConsistentGet),
         (admin, MAPS, Pass::DirectRead),
         (&tables, MAPS, Pass::Table),

@@ -126,7 +126,7 @@ async fn warnings_are_sent_on_every_path_of_a_resource() {
         "/api/v1/endpoints?watch=1&resourceVersion=0&timeoutSeconds=1",
         "/api/v1/watch/endpoints?resourceVersion=0&timeoutSeconds=1",
         "/api/v1/watch/namespaces/team-0/endpoints?resourceVersion=0&timeoutSeconds=1",
-        "/api/v1/watch/endpoints?resourceVersion=0&labelSelector=!&timeoutSeconds=1",
+        "/api/v1/watch/endpoints?resourceVersion=0&labelSelector=!&shardSelector=x&timeoutSeconds=1",
     ] {
         let (ours, theirs) = both(&world, "application/json", path).await;
         assert_eq!((ours.code, ours.answered_by()), (theirs.code, "mirror"), "{path}");

@@ -148,7 +148,7 @@ async fn pages_and_errors_are_those_of_the_apiserver() {
     for (query, is_mirrored) in [
         ("resourceVersion=0&limit=2", true),
         ("limit=2", true),
-        ("fieldSelector=note%3Dx", true),
+        ("fieldSelector=note%3Dx", false),
         (&future, false),
     ] {
         let path = format!("{EVENTS}?{query}");

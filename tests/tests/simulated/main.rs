@@ -32,6 +32,7 @@ mod gateways;
 mod gets;
 mod grace;
 mod idle_connections;
+mod invalid_reads;
 mod lagging;
 mod lists;
 mod liveness;

@@ -123,7 +123,7 @@ async fn rl02_changing_selectable_fields_rebuilds_the_mirror() {
     let by_unit = by_unit.as_str();
     world.get_when_mirrored(&Selection::all(&gauges).path("resourceVersion=0")).await;
     let response = world.client.get(by_unit).await;
-    assert_eq!(response.code, 400, "the field is not selectable any more: {}", response.text());
+    assert_eq!(response.answered_by(), "passed; options", "the mirror has no such field any more");
     let is_rebuilt =
         matches!(&*world.mirrors.state(&gauges.mirror_id()).unwrap().borrow(), MirrorState::Ready(_));
     assert!(is_rebuilt);
@@ -153,7 +153,7 @@ async fn rl02_a_change_of_selectable_fields_during_the_first_list_is_noticed() {
     world.until("the outdated mirror stops", has_stopped).await;
     world.get_when_mirrored(&all.path("resourceVersion=0")).await;
     let response = world.client.get(&all.path("resourceVersion=0&fieldSelector=spec.unit%3Dms")).await;
-    assert_eq!(response.code, 400, "the field is not selectable any more: {}", response.text());
+    assert_eq!(response.answered_by(), "passed; options", "the mirror has no such field any more");
 }
 
 #[tokio::test(start_paused = true)]

@@ -87,7 +87,10 @@ async fn watches_match_upstream_for_all_options() {
     }
     for (path, ours) in paths.iter().zip(assert_same_streams(&world, &paths).await) {
         let needs_proof = path.contains("resourceVersion=&") || path.ends_with("resourceVersion=");
-        assert!(ours.is_mirrored() || needs_proof, "{path}: {}", ours.answered_by());
+        let is_valid =
+            !path.contains("Exact") && path.contains("sendInitialEvents") == path.contains("NotOlderThan");
+        assert_eq!(ours.answered_by() == "passed; options", !is_valid, "{path}");
+        assert!(ours.is_mirrored() || needs_proof || !is_valid, "{path}: {}", ours.answered_by());
     }
 }
 

@@ -3,7 +3,7 @@
 //! The paths refer to the serialized object, not to kube-apiserver's internal types, so a path can differ
 //! from its label: `status.successful` is read from `status.succeeded`.
 
-use super::{FieldValue, LabelErrorStyle};
+use super::FieldValue;
 
 /// The selectable fields of one built-in resource. They are the same in all served versions.
 pub(crate) struct BuiltIn {
@@ -11,7 +11,6 @@ pub(crate) struct BuiltIn {
     pub(crate) resource: &'static str,
     pub(crate) has_namespace: bool,
     pub(crate) fields: &'static [BuiltInField],
-    pub(crate) error_style: LabelErrorStyle,
 }
 
 /// A field label and the JSON path of its value. The path is `None` if kube-apiserver never sets the field.
@@ -63,29 +62,20 @@ const BUILT_IN: &[BuiltIn] = &[
             BuiltInField { label: "status.podIPs", path: None, numbers: &[], value: FieldValue::Written },
             text("status.nominatedNodeName", &["status", "nominatedNodeName"], &[3, 11]),
         ],
-        error_style: LabelErrorStyle::Plain,
     },
     BuiltIn {
         group: "",
         resource: "nodes",
         has_namespace: false,
         fields: &[boolean("spec.unschedulable", &["spec", "unschedulable"], &[2, 4])],
-        error_style: LabelErrorStyle::Plain,
     },
     BuiltIn {
         group: "",
         resource: "namespaces",
         has_namespace: false,
         fields: &[text("status.phase", &["status", "phase"], &[3, 1])],
-        error_style: LabelErrorStyle::Plain,
     },
-    BuiltIn {
-        group: "",
-        resource: "secrets",
-        has_namespace: true,
-        fields: &[text("type", &["type"], &[3])],
-        error_style: LabelErrorStyle::Plain,
-    },
+    BuiltIn { group: "", resource: "secrets", has_namespace: true, fields: &[text("type", &["type"], &[3])] },
     BuiltIn {
         group: "",
         resource: "services",
@@ -94,14 +84,12 @@ const BUILT_IN: &[BuiltIn] = &[
             text("spec.clusterIP", &["spec", "clusterIP"], &[2, 3]),
             text("spec.type", &["spec", "type"], &[2, 4]),
         ],
-        error_style: LabelErrorStyle::Plain,
     },
     BuiltIn {
         group: "",
         resource: "replicationcontrollers",
         has_namespace: true,
         fields: &[text("status.replicas", &["status", "replicas"], &[3, 1])],
-        error_style: LabelErrorStyle::Plain,
     },
     BuiltIn {
         group: "",
@@ -120,7 +108,6 @@ const BUILT_IN: &[BuiltIn] = &[
             text("source", &["source", "component"], &[5, 1]),
             text("reportingComponent", &["reportingComponent"], &[14]),
         ],
-        error_style: LabelErrorStyle::Plain,
     },
     BuiltIn {
         group: "events.k8s.io",
@@ -138,7 +125,6 @@ const BUILT_IN: &[BuiltIn] = &[
             text("type", &["type"], &[11]),
             text("reportingController", &["reportingController"], &[4]),
         ],
-        error_style: LabelErrorStyle::Plain,
     },
     BuiltIn {
         group: "batch",
@@ -150,21 +136,18 @@ const BUILT_IN: &[BuiltIn] = &[
             numbers: &[3, 5],
             value: FieldValue::NonZero,
         }],
-        error_style: LabelErrorStyle::Job,
     },
     BuiltIn {
         group: "certificates.k8s.io",
         resource: "certificatesigningrequests",
         has_namespace: false,
         fields: &[text("spec.signerName", SIGNER, &[2, 7])],
-        error_style: LabelErrorStyle::Plain,
     },
     BuiltIn {
         group: "certificates.k8s.io",
         resource: "clustertrustbundles",
         has_namespace: false,
         fields: &[text("spec.signerName", SIGNER, &[2, 1])],
-        error_style: LabelErrorStyle::Plain,
     },
     BuiltIn {
         group: "certificates.k8s.io",
@@ -175,7 +158,6 @@ const BUILT_IN: &[BuiltIn] = &[
             text("spec.podName", &["spec", "podName"], &[2, 2]),
             text("spec.nodeName", NODE, &[2, 6]),
         ],
-        error_style: LabelErrorStyle::Plain,
     },
     BuiltIn {
         group: "resource.k8s.io",
@@ -186,6 +168,5 @@ const BUILT_IN: &[BuiltIn] = &[
             text("spec.driver", &["spec", "driver"], &[2, 1]),
             text("spec.pool.name", &["spec", "pool", "name"], &[2, 2, 1]),
         ],
-        error_style: LabelErrorStyle::ResourceSlice,
     },
 ];
