@@ -4,10 +4,13 @@ package rights
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"net/http"
 	"regexp"
 	"strings"
+
+	"sigs.k8s.io/yaml"
 
 	"weir.dev/tests/real/internal/client"
 	"weir.dev/tests/real/internal/compare"
@@ -28,11 +31,27 @@ func compareResponses(got, want client.Response) error {
 			return fmt.Errorf("header %s is %q, upstream %q", name, g, w)
 		}
 	}
+	if client.FromMirror(got.Header) && got.Header.Get("Content-Type") == "application/yaml" {
+		return compareYAML(got.Body, want.Body)
+	}
 	if mayHaveGainedBookmarks(got, want) {
 		got.Body = bytes.Replace(got.Body, []byte("?allowWatchBookmarks=true&amp;"), []byte("?"), 1)
 	}
 	if g, w := maskVolatileFields(got), maskVolatileFields(want); !bytes.Equal(g, w) {
 		return fmt.Errorf("body differs\n got: %s\nwant: %s", client.Excerpt(g), client.Excerpt(w))
+	}
+	return nil
+}
+
+// compareYAML compares the values of two documents. weir lays out its own errors differently from upstream.
+func compareYAML(got, want []byte) error {
+	g, gotErr := yaml.YAMLToJSON(got)
+	w, wantErr := yaml.YAMLToJSON(want)
+	if err := errors.Join(gotErr, wantErr); err != nil {
+		return err
+	}
+	if !bytes.Equal(g, w) {
+		return fmt.Errorf("values differ\n got: %s\nwant: %s", g, w)
 	}
 	return nil
 }
