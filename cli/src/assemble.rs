@@ -72,11 +72,7 @@ pub(crate) async fn serve_clients(
     let named = resolver.audited(&listen.audit.named()).await?;
     let audited = AuditPolicy { named, default: listen.audit.default_for(address) };
     listen.audit.warn_of_unaudited(&policy);
-    let ClientDrain { drain, .. } = process.clients.get_or_init(|| ClientDrain {
-        drain: Drain::new(),
-        delay: listen.shutdown_delay_duration,
-        duration: listen.drain,
-    });
+    let drain = client_drain(process, listen);
     let audit = new_audit(process, audited.clone(), audit_sinks);
     // After the last usage error, so that no connection warning precedes its message.
     crate::version_check::spawn(&upstream, lifecycle);
@@ -103,6 +99,12 @@ pub(crate) async fn serve_clients(
     }
     process.readiness.started();
     Ok(address)
+}
+
+/// Has the process drain its clients at shutdown.
+fn client_drain<'a>(process: &'a Process, listen: &ListenArguments) -> &'a Drain {
+    let delay = listen.shutdown_delay_duration;
+    &process.clients.get_or_init(|| ClientDrain { drain: Drain::new(), delay, duration: listen.drain }).drain
 }
 
 fn new_audit(process: &Process, policy: AuditPolicy, sinks: Vec<Sink>) -> Audit {

@@ -302,22 +302,35 @@ impl DevArguments {
         };
         let mut common = vec!["--kubeconfig".to_owned(), kubeconfig.display().to_string()];
         common.extend(urls.into_iter().flat_map(|url| ["--upstream".to_owned(), url]));
-        let ListenArguments {
-            common: shared, tls, listen, drain, proof_limit, limits, authorization, ..
-        } = &self.listen;
+        let ListenArguments { common: shared, listen, .. } = &self.listen;
         if !shared.mirror.is_empty() {
             common.extend(["--mirror".to_owned(), shared.mirror.join(",")]);
         }
         if !shared.preload.is_empty() {
             common.extend(["--preload".to_owned(), shared.preload.join(",")]);
         }
-        let duration_flag = |name: &str, time: Duration| [name.to_owned(), format!("{}ms", time.as_millis())];
         common.extend(duration_flag("--idle", shared.idle));
         if let Some(bytes) = shared.memory_limit {
             common.extend(["--memory-limit".to_owned(), bytes.to_string()]);
         }
         common.extend(shared.logging.child_arguments());
         common.extend(shared.core_dumps.then(|| "--core-dumps".to_owned()));
+        let tick = self.feeds.tick.iter();
+        let shard_arguments =
+            tick.flat_map(|namespace| ["--tick".to_owned(), namespace.to_string()]).collect();
+        ChildOptions {
+            directory: directory.to_owned(),
+            listen: *listen,
+            client_kubeconfig: client_kubeconfig.to_owned(),
+            common,
+            shard_arguments,
+            proxy_arguments: self.proxy_arguments(),
+        }
+    }
+
+    /// The arguments that only the proxies get.
+    fn proxy_arguments(&self) -> Vec<String> {
+        let ListenArguments { tls, drain, proof_limit, limits, authorization, .. } = &self.listen;
         let proxy_flags = [
             duration_flag("--drain", *drain),
             duration_flag("--shutdown-delay-duration", self.listen.shutdown_delay_duration),
@@ -329,36 +342,22 @@ impl DevArguments {
         let proof_flag = proof_limit.map(|limit| duration_flag("--proof-limit", limit));
         let siblings_flag =
             self.listen.siblings.as_ref().map(|name| ["--siblings".to_owned(), name.to_string()]);
-        let tick = self.feeds.tick.iter();
-        let shard_arguments =
-            tick.flat_map(|namespace| ["--tick".to_owned(), namespace.to_string()]).collect();
-        ChildOptions {
-            directory: directory.to_owned(),
-            listen: *listen,
-            client_kubeconfig: client_kubeconfig.to_owned(),
-            common,
-            shard_arguments,
-            proxy_arguments: tls
-                .child_arguments()
-                .into_iter()
-                .chain(
-                    proxy_flags
-                        .into_iter()
-                        .chain(proof_flag)
-                        .chain(siblings_flag)
-                        .chain(limits.child_arguments())
-                        .flatten(),
-                )
-                .chain(
-                    authorization
-                        .trust_authorization_config
-                        .then(|| "--trust-authorization-config".to_owned()),
-                )
-                .chain(self.listen.audit.child_arguments())
-                .chain(self.listen.access_log.then(|| "--access-log".to_owned()))
-                .collect(),
-        }
+        let flags =
+            proxy_flags.into_iter().chain(proof_flag).chain(siblings_flag).chain(limits.child_arguments());
+        tls.child_arguments()
+            .into_iter()
+            .chain(flags.flatten())
+            .chain(
+                authorization.trust_authorization_config.then(|| "--trust-authorization-config".to_owned()),
+            )
+            .chain(self.listen.audit.child_arguments())
+            .chain(self.listen.access_log.then(|| "--access-log".to_owned()))
+            .collect()
     }
+}
+
+fn duration_flag(name: &str, time: Duration) -> [String; 2] {
+    [name.to_owned(), format!("{}ms", time.as_millis())]
 }
 
 /// Prints example commands to run in another terminal.
