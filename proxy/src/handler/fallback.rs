@@ -81,7 +81,10 @@ impl Proxy {
         let FlowControl { fallback, unaccepted, invalid, .. } = &self.flow_control;
         let is_known_caller = is_allowed || (is_undecided && self.authorizer.is_accepted(context.parts));
         let (limiter, alternative) = match pass {
-            Pass::Invalid => (invalid, Alternative::Invalid),
+            Pass::Invalid if is_allowed || self.authorizer.is_accepted(context.parts) => {
+                (invalid, Alternative::Invalid)
+            }
+            Pass::Invalid => (unaccepted, Alternative::Invalid),
             _ if is_known_caller => (fallback, Alternative::None),
             _ => (unaccepted, Alternative::None),
         };

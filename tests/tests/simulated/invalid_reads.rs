@@ -1,6 +1,9 @@
 //! Upstream responds to an invalid read, unless the read has a shard selector or a shard prefix.
 
+use std::time::Duration;
+
 use futures_util::future::join_all;
+use tokio::time::sleep;
 use weir_proxy::Pass;
 
 use crate::client::header;
@@ -105,4 +108,22 @@ async fn invalid_reads_have_a_bounded_number_of_places() {
     };
     let (admitted, ()) = tokio::join!(join_all((0..7).map(|_| world.client.get(&path))), one_more);
     assert!(admitted.iter().all(|response| response.code == 400));
+}
+
+#[tokio::test(start_paused = true)]
+async fn made_up_tokens_take_no_place_from_the_invalid_read_of_an_accepted_client() {
+    let world = World::start(1116).await;
+    let path = format!("{MAPS}?limit=x");
+    world.client.get(&format!("{MAPS}?resourceVersion=0")).await.assert_mirrored();
+    (0..2).for_each(|instance| world.sim.instance(instance).freeze());
+    let strangers: Vec<_> = (0..10).map(|n| world.client.with_token(&format!("made-up-{n}"))).collect();
+    let accepted = async {
+        sleep(Duration::from_millis(100)).await;
+        world.client.get(&format!("{path}&timeout=100ms")).await.assert_status(400, "BadRequest");
+    };
+    let thaw = async {
+        sleep(Duration::from_millis(500)).await;
+        (0..2).for_each(|instance| world.sim.instance(instance).thaw());
+    };
+    tokio::join!(join_all(strangers.iter().map(|client| client.get(&path))), accepted, thaw);
 }
