@@ -109,6 +109,7 @@ impl Event {
             _ if is_get && read.needs_proof() => Some(PassReason::Freshness),
             _ if self.is_impersonated || self.user == "system:anonymous" => Some(PassReason::NoPermit),
             401 | 403 => Some(PassReason::NoPermit),
+            400 | 422 if !read.has_shard_selector() => Some(PassReason::Options),
             404 if is_get => Some(PassReason::NotFound),
             404 | 405 => Some(PassReason::NotMirrored),
             410 => Some(PassReason::TooOld),

@@ -230,6 +230,7 @@ fn a_read_is_passed_for_the_reason_that_weir_would_give() {
         (failed(get("?resourceVersion=0"), 404), Some("not found here")),
         (failed(watch(SHOP, PODS), 101), None),
         (failed(watch(SHOP, PODS), 403), Some("no permit")),
+        (failed(watch(SHOP, PODS), 400), Some("options")),
         (with(watch(SHOP, PODS), "impersonatedUser", json!({"username": "a"})), Some("no permit")),
         (event(SHOP, "list", "/api/v1/services"), Some("lone request")),
         (watch(SHOP, "/api/v1/events"), Some("lone request")),
