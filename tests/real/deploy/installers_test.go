@@ -76,7 +76,8 @@ func TestTheReadmesRollbackKeepsTheFallback(t *testing.T) {
 	address := r.service(t, "weir-preferred").ClusterIP
 	r.mustRun(t, "", "helm", "rollback", "weir", "1", "--namespace", r.namespace)
 
-	script := must(manual.Blocks(chartDir + "/README.md"))(t)[1].Script
+	blocks := must(manual.Blocks(chartDir + "/README.md"))(t)
+	script := blocks[slices.IndexFunc(blocks, func(b manual.Block) bool { return strings.Contains(b.Script, "helm rollback") })].Script
 	r.mustRun(t, "", "bash", "-euc", "REVISION=2\n"+strings.ReplaceAll(script, "--namespace weir", "--namespace "+r.namespace))
 	for revision, isThere := range map[string]bool{"3": false, "4": true} {
 		manifest := r.mustRun(t, "", "helm", "get", "manifest", "weir", "--namespace", r.namespace, "--revision", revision)
