@@ -190,7 +190,7 @@ impl Connection {
         self.instance.endpoint.record_own_status(response.status());
         // A probe of `/readyz` is how weir learns of the start.
         let is_probe = request.extensions().get() == Some(&Purpose::Health);
-        if response.status() == StatusCode::FORBIDDEN && !is_probe && self.instance.is_restarting() {
+        if response.status() == StatusCode::FORBIDDEN && !is_probe && self.instance.health().is_restarting {
             return Err(SendError::Starting);
         }
         if response.status().is_success() {
@@ -269,7 +269,7 @@ impl Connection {
         let response = transport.send(request).await;
         let mut response =
             response.map_err(|failure| failure.into_error().map_or(SendError::Timeout, SendError::Broken))?;
-        self.instance.endpoint.record_response(&response);
+        self.instance.endpoint.record_response(None, &response);
         response.extensions_mut().insert(id);
         if let (Sockets::Http1(sockets), Transport::Http1(sender)) = (&self.sockets, transport) {
             check_in(sockets, Http1Socket { id, fingerprint, sender });

@@ -321,8 +321,6 @@ impl ConnectError {
     }
 }
 
-impl SendError {}
-
 impl ForwardError {
     pub(crate) fn no_front_proxy() -> Self {
         Self::Unreachable(ConnectError::NotFrontProxy { instance: "upstream".to_owned() })

@@ -21,16 +21,16 @@ use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response, StatusCode, header};
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
-use tokio::time::Instant;
 use tracing::debug;
 
 use self::retry::{RetryPolicy, RetryingRequest};
 pub use self::review::ReviewResponse;
 use crate::{
     credentials::ReloadCause,
-    endpoint::{ClientKind, Endpoint},
+    endpoint::Endpoint,
     error::{ConnectError, ForwardError},
     front_proxy::{FrontProxy, RequestHeaders},
+    health::{ClientKind, Event},
     identity::ClientIdentity,
     instance::Instance,
     metrics::Purpose,
@@ -196,7 +196,7 @@ impl PoolKind {
             // A request that has asked for a young connection still has an aged one to use.
             let has_failed = error.is_outage() && !matches!(checkout, Checkout::ReuseYoung);
             if let Some(kind) = self.clients().filter(|_| has_failed) {
-                instance.endpoint.reachability(kind).record_failure(Instant::now());
+                instance.endpoint.record(Event::NoConnection(kind));
             }
             let error = error as &dyn std::error::Error;
             debug!(instance = instance.name(), error, "instance cannot be reached");

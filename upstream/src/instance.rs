@@ -8,7 +8,8 @@ use tokio::{sync::Semaphore, time::Instant};
 
 use crate::{
     credentials::TlsIdentity,
-    endpoint::{Endpoint, readiness::Readiness},
+    endpoint::Endpoint,
+    health::{Snapshot, State, readiness::Readiness},
     pool::Pool,
 };
 
@@ -66,18 +67,16 @@ impl Instance {
 
     /// Whether the last attempt to connect failed a short time ago, or the instance responds to nothing.
     pub fn is_suspect(&self) -> bool {
-        self.endpoint.is_backing_off() || self.endpoint.is_silent()
+        matches!(self.health().state, State::Unreachable | State::Silent { .. })
     }
 
-    /// Whether the instance was stopping, down or starting at the last probe of its `/readyz`. A 403 from it then says
-    /// nothing about permissions.
-    pub(crate) fn is_restarting(&self) -> bool {
-        self.endpoint.is_restarting()
+    pub(crate) fn health(&self) -> Snapshot {
+        self.endpoint.health()
     }
 
     /// The instance's state at its last probe.
     pub fn readiness(&self) -> Readiness {
-        self.endpoint.readiness().state
+        self.health().readiness
     }
 }
 

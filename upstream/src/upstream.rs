@@ -17,7 +17,6 @@ use http::Uri;
 use prometheus_client::registry::Registry;
 use rustls_pki_types::CertificateDer;
 use tokio::sync::{Semaphore, broadcast};
-use tokio::time::Instant;
 use tracing::{info, warn};
 use weir_daemon::reload::ReloadMetrics;
 use weir_daemon::tls::TlsError;
@@ -241,14 +240,7 @@ impl Upstream {
 
     /// Whether every instance was stopping, down or starting at the last probe of its `/readyz`.
     pub fn is_restarting(&self) -> bool {
-        self.instances().iter().all(|instance| instance.is_restarting())
-    }
-
-    /// Like [`Self::is_restarting`], but an instance responds. Unlike silence, that cannot be due to weir's credentials.
-    pub(crate) fn is_starting(&self) -> bool {
-        let is_starting =
-            |instance: &Arc<Instance>| instance.endpoint.readiness().is_starting(Instant::now());
-        self.is_restarting() && self.instances().iter().any(is_starting)
+        self.instances().iter().all(|instance| instance.health().is_restarting)
     }
 
     /// Whether the cache shows that upstream has accepted this `Authorization` header, or the header has the

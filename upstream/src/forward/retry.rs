@@ -16,9 +16,10 @@ use hyper::body::Incoming;
 use super::{ForwardedBody, PoolKind, shard_check::MustBeFiltered};
 use crate::{
     credentials::ReloadCause,
-    endpoint::{Endpoint, PROBE_DELAY},
+    endpoint::Endpoint,
     error::{ConnectError, FailureKind, ForwardError},
     front_proxy::FrontProxy,
+    health::PROBE_DELAY,
     identity::ClientIdentity,
     instance::Instance,
     pool::{Checkout, PoolKey, PooledConnection, TrafficClass},
@@ -162,7 +163,7 @@ impl<'a> RetryingRequest<'a> {
     /// Whether an instance has an aged connection for this request, and is not known to be worse than the others.
     fn can_use_aged(&self, instance: &Instance) -> bool {
         self.pool.of(instance).has_aged(self.key())
-            && !instance.endpoint.is_silent()
+            && !instance.health().state.is_silent()
             && !self.upstream.avoids(instance)
     }
 
@@ -187,10 +188,7 @@ impl<'a> RetryingRequest<'a> {
             }
             let error = match self.await_response(instance, &mut connection.transport, request).await {
                 Ok(response) => {
-                    instance.endpoint.record_response(&response);
-                    if let Some(kind) = self.pool.clients() {
-                        instance.endpoint.record_client_response(kind, &response);
-                    }
+                    instance.endpoint.record_response(self.pool.clients(), &response);
                     if response.status() == StatusCode::UNAUTHORIZED
                         && Box::pin(self.retries_unauthorized(&instance.endpoint, &mut connection)).await?
                     {
@@ -199,7 +197,7 @@ impl<'a> RetryingRequest<'a> {
                     // A starting apiserver forbids everything, so for a review it is still unreachable.
                     if response.status() == StatusCode::FORBIDDEN
                         && self.class == TrafficClass::Reviews
-                        && instance.is_restarting()
+                        && instance.health().is_restarting
                         && self.body.abandon_attempt()
                     {
                         return Err(AttemptError::Unreachable(ConnectError::JustFailed { instance: name() }));
@@ -379,10 +377,11 @@ impl<'a> RetryingRequest<'a> {
         }
         loop {
             tokio::time::sleep(PROBE_DELAY).await;
-            let endpoint = &instance.endpoint;
-            let is_mute = endpoint.last_response().is_none_or(|at| at.elapsed() >= STALL_TIMEOUT);
-            let is_lost_review =
-                self.class == TrafficClass::Reviews && endpoint.is_silent() && !self.upstream.is_suspect();
+            let health = instance.health();
+            let is_mute = !health.has_responded_within(STALL_TIMEOUT);
+            let is_lost_review = self.class == TrafficClass::Reviews
+                && health.state.is_silent()
+                && !self.upstream.is_suspect();
             if is_lost_review || (is_mute && self.upstream.avoids(instance)) {
                 return;
             }

@@ -148,7 +148,7 @@ impl SubPool {
         if let Some(reserved) = self.reserve() {
             return Ok(reserved);
         }
-        if endpoint.failed_since(waiting_since) {
+        if endpoint.health().dial_failures.is_some_and(|failures| failures.last >= waiting_since) {
             return Err(ConnectError::JustFailed { instance: endpoint.name().to_owned() });
         }
         lock(&self.connections).dialed_at = Some(Instant::now());
@@ -162,7 +162,8 @@ impl SubPool {
     /// Starts opening the next connection, and returns whether it has opened. It waits briefly, and not at all if attempts
     /// have been failing. A load balancer that refuses new connections keeps the open ones, and so does a direct client.
     async fn open_in_background(&self, endpoint: &Arc<Endpoint>) -> bool {
-        if !endpoint.is_backing_off()
+        let failures = || endpoint.health().dial_failures;
+        if !failures().is_some_and(|failures| failures.is_backing_off(Instant::now()))
             && let Ok(dialing) = Arc::clone(&self.dialing).try_acquire_owned()
         {
             lock(&self.connections).dialed_at = Some(Instant::now());
@@ -174,9 +175,9 @@ impl SubPool {
             });
         }
         let deadline = lock(&self.connections).dialed_at.unwrap_or_else(Instant::now) + REPLACEMENT_TIMEOUT;
-        !endpoint.has_failed_to_connect()
+        failures().is_none()
             && tokio::time::timeout_at(deadline, self.dialing.acquire()).await.is_ok()
-            && !endpoint.has_failed_to_connect()
+            && failures().is_none()
     }
 
     async fn open_replacement(&self, endpoint: &Endpoint) {

@@ -17,9 +17,11 @@ use tracing::{info, warn};
 use weir_daemon::{Retried, aligned_interval};
 
 use super::Upstream;
+use super::probe::PROBE_TIMEOUT;
 use crate::connection::{Connection, Protocol, Role};
-use crate::endpoint::readiness::{Readiness, shows_restart};
 use crate::gateway::lacks_backend;
+use crate::health::Event;
+use crate::health::readiness::{Readiness, shows_restart};
 use crate::instance::Instance;
 use crate::metrics::Purpose;
 
@@ -29,8 +31,6 @@ const EVENT_INTERVAL: Duration = Duration::from_secs(1);
 const PROBE_INTERVAL: Duration = Duration::from_secs(3);
 /// How often the connection is checked, and an instance is probed while it restarts.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// How long `/readyz` may take. Each of its two checks of an etcd that is down takes 2 s.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A starting apiserver denies `/readyz` until it has loaded its RBAC rules. After this many denials, weir
 /// assumes that it may never read the path.
 const MAX_DENIALS: u32 = 20;
@@ -146,8 +146,8 @@ impl Monitor<'_> {
 
 /// Records the result of a probe, and logs a change.
 fn record(instance: &Instance, response: Option<&Response<Bytes>>) -> Readiness {
-    let before = instance.endpoint.readiness().state;
-    let state = instance.endpoint.record_readiness(response);
+    let before = instance.endpoint.record(Event::Readyz(response)).readiness;
+    let state = Readiness::of(response);
     if state == Readiness::NotReady {
         Retried::Apiserver.failed(instance.name(), &std::io::Error::other("the instance is not ready"));
     }

@@ -4,18 +4,11 @@
 //! probe whose result serves later calls. A failed request only starts probes too, so that one client cannot fail the check.
 
 use std::sync::Arc;
-use std::time::Duration;
-
-use tokio::time::Instant;
 
 use super::Upstream;
 use super::probe::{spawn_front_proxy_probe, spawn_probe};
-use crate::endpoint::ClientKind;
+use crate::health::{ClientKind, LOST_AFTER, Passthrough, Snapshot};
 use crate::instance::Instance;
-
-/// An instance that has responded to nothing for this long is out of reach. Any status is a response, so an overload does not
-/// count.
-const MAX_SILENCE: Duration = Duration::from_secs(10);
 
 /// The reason why requests cannot be passed through.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -38,20 +31,17 @@ impl Upstream {
         // A weir that is no front proxy ignores client certificates.
         let kind = if self.is_front_proxy() { kind } else { ClientKind::Tokens };
         self.probe_unless_confirmed(kind);
-        if self.silent_for() >= MAX_SILENCE {
+        if self.silent_for() >= LOST_AFTER {
             return Err(PassthroughError::Silent);
         }
-        let instances = self.instances();
-        let endpoints = instances.iter().map(|instance| &instance.endpoint);
-        let mut reached: Vec<_> =
-            endpoints.filter(|endpoint| !endpoint.reachability(kind).is_lost(Instant::now())).collect();
+        let mut reached: Vec<Snapshot> = self.instances().iter().map(|instance| instance.health()).collect();
+        reached.retain(|health| health.passthrough(kind) != Passthrough::Lost);
         if reached.is_empty() {
             return Err(PassthroughError::NoConnection);
         }
         // An instance that is down has an old verdict.
-        reached.retain(|endpoint| endpoint.has_responded_within(MAX_SILENCE));
-        let is_rejected =
-            !reached.is_empty() && reached.iter().all(|endpoint| endpoint.rejects_front_proxy());
+        reached.retain(|health| health.has_responded_within(LOST_AFTER));
+        let is_rejected = !reached.is_empty() && reached.iter().all(|health| health.rejects_front_proxy);
         if kind == ClientKind::Certificates && is_rejected {
             return Err(PassthroughError::FrontProxyRejected);
         }
@@ -61,19 +51,21 @@ impl Upstream {
     /// Probes a failing instance until it responds. Otherwise the next check, which may be far off, would fail for an old fault.
     pub(super) fn probe_if_failing(&self) {
         for kind in [ClientKind::Tokens, ClientKind::Certificates] {
-            if self.instances().iter().any(|instance| instance.endpoint.reachability(kind).is_failing()) {
+            let is_failing = |instance: &Arc<Instance>| {
+                matches!(instance.health().passthrough(kind), Passthrough::Failing | Passthrough::Lost)
+            };
+            if self.instances().iter().any(is_failing) {
                 self.probe_unless_confirmed(kind);
             }
         }
     }
 
     fn probe_unless_confirmed(&self, kind: ClientKind) {
-        let now = Instant::now();
         let instances = self.instances();
-        if instances.iter().any(|instance| instance.endpoint.reachability(kind).is_confirmed(now)) {
+        if instances.iter().any(|instance| instance.health().passthrough(kind) == Passthrough::Works) {
             return;
         }
-        let is_due = |instance: &&Arc<Instance>| instance.endpoint.reachability(kind).start_probe(now);
+        let is_due = |instance: &&Arc<Instance>| instance.endpoint.start_probe(Some(kind));
         instances.iter().filter(is_due).for_each(match kind {
             ClientKind::Tokens => spawn_probe,
             ClientKind::Certificates => spawn_front_proxy_probe,

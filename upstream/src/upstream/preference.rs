@@ -30,7 +30,7 @@ use tokio::time::{Instant, sleep};
 use super::Upstream;
 use super::availability::ask_readyz;
 use crate::connection::{Connection, Protocol};
-use crate::endpoint::readiness::Readiness;
+use crate::health::readiness::Readiness;
 use crate::instance::Instance;
 
 /// How long an instance must have been failing before watches leave it, or a lost etcd is reported.
@@ -71,8 +71,9 @@ impl Upstream {
             return None;
         }
         let instances = self.instances();
-        let records = instances.iter().map(|instance| instance.endpoint.readiness());
-        let shortest = records.filter(|record| record.lacks_etcd).map(|record| record.failing_for()).min();
+        let without_etcd =
+            instances.iter().map(|instance| instance.health()).filter(|health| health.lacks_etcd);
+        let shortest = without_etcd.map(|health| health.not_ready_for).min();
         shortest.filter(|lost_for| *lost_for >= PATIENCE)
     }
 
@@ -96,7 +97,7 @@ impl Upstream {
             if !is_any_ready(self) {
                 none_ready_at = Some(Instant::now());
             }
-            if listed.is_none_or(|listed| listed.endpoint.readiness().failing_for() >= PATIENCE)
+            if listed.is_none_or(|listed| listed.health().not_ready_for >= PATIENCE)
                 && none_ready_at.is_none_or(|at| at.elapsed() >= PATIENCE)
             {
                 return Departure::NotReady(None);

@@ -1,7 +1,7 @@
 //! Answers "does the apiserver respond?" for the whole process. Any response of its own counts, whatever its health checks say.
 //! A hung process keeps its connections open, so other requests to it fail only after long timeouts.
 //!
-//! An instance is *silent* once it has responded to nothing, not even to a probe of `/livez`, for a second. The monitor of
+//! Each instance's [health](crate::health) has the answer, and probes of `/livez` keep it current. The monitor of
 //! `/readyz` starts those probes when no instance has responded for `QUIET_TIME`. A caller that cannot wait so long starts
 //! them earlier. All share the probes, and differ only in the silence that they accept:
 //!
@@ -22,9 +22,10 @@ use super::Upstream;
 use crate::{
     connection::Role,
     credentials::TlsIdentity,
-    endpoint::{ClientKind, Endpoint, PROBE_DELAY, PROBE_INTERVAL},
+    endpoint::Endpoint,
     error::ConnectError,
     gateway::is_from_apiserver,
+    health::{ClientKind, Event, PROBE_DELAY, PROBE_INTERVAL, State},
     instance::Instance,
     metrics::Purpose,
     pool::front_proxy_check,
@@ -32,8 +33,9 @@ use crate::{
     transport::{self, ConnectOptions},
 };
 
-/// With one probe a second, at most five are in flight to an instance.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+/// With one probe a second, at most five are in flight to an instance. It also suffices for `/readyz`, each of whose two
+/// checks of an etcd that is down takes 2 s.
+pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A little longer than the time between two responses to `/readyz`, so that a healthy apiserver is not probed.
 const QUIET_TIME: Duration = Duration::from_secs(4);
@@ -48,9 +50,8 @@ impl Upstream {
     pub async fn unresponsive(&self) {
         loop {
             tokio::time::sleep(PROBE_DELAY).await;
-            let instances = self.instances();
-            instances.iter().filter(|instance| instance.endpoint.start_probe()).for_each(spawn_probe);
-            if instances.iter().all(|instance| instance.endpoint.is_silent()) {
+            self.probe_all();
+            if self.instances().iter().all(|instance| instance.health().state.is_silent()) {
                 return;
             }
         }
@@ -60,12 +61,12 @@ impl Upstream {
     /// Returns whether any has responded. Requests that follow therefore avoid an instance that hangs.
     pub async fn responds_after(&self, delay: Duration) -> bool {
         let started = Instant::now();
-        let has_responded = |instance: &Arc<Instance>| instance.endpoint.last_response() >= Some(started);
+        let has_responded = |instance: &Arc<Instance>| instance.health().last_response >= Some(started);
         loop {
             tokio::time::sleep(PROBE_DELAY).await;
-            let instances = self.instances();
-            instances.iter().filter(|instance| instance.endpoint.start_probe()).for_each(spawn_probe);
-            let is_known = instances.iter().all(|instance| instance.is_suspect() || has_responded(instance));
+            self.probe_all();
+            let is_known =
+                self.instances().iter().all(|instance| instance.is_suspect() || has_responded(instance));
             if is_known && started.elapsed() >= delay {
                 return !self.is_suspect();
             }
@@ -76,7 +77,9 @@ impl Upstream {
     /// to be called several times a second.
     pub fn responds(&self) -> Option<bool> {
         self.probe_unless_responded_within(PROBE_INTERVAL);
-        if self.is_suspect() || self.is_starting() {
+        // An instance that restarts without responding may only be ignoring weir's credentials.
+        let is_starting = |instance: &Arc<Instance>| instance.health().state == State::Starting;
+        if self.is_suspect() || (self.is_restarting() && self.instances().iter().any(is_starting)) {
             return Some(false);
         }
         self.has_responded_within(2 * PROBE_INTERVAL).then_some(true)
@@ -85,7 +88,11 @@ impl Upstream {
     /// The time since any instance has last responded, if all are silent, and otherwise zero. Needs
     /// [`Self::follow_readiness`].
     pub fn silent_for(&self) -> Duration {
-        self.instances().iter().map(|instance| instance.endpoint.silent_for()).min().unwrap_or_default()
+        let silent_for = |instance: &Arc<Instance>| match instance.health().state {
+            State::Silent { since } => since.elapsed(),
+            State::Up | State::Starting | State::Unreachable => Duration::ZERO,
+        };
+        self.instances().iter().map(silent_for).min().unwrap_or_default()
     }
 
     /// Whether any of the instances has ever responded.
@@ -99,12 +106,17 @@ impl Upstream {
 
     fn probe_unless_responded_within(&self, period: Duration) {
         if !self.has_responded_within(period) {
-            self.instances().iter().filter(|instance| instance.endpoint.start_probe()).for_each(spawn_probe);
+            self.probe_all();
         }
     }
 
+    /// Probes the instances for which a probe is due.
+    fn probe_all(&self) {
+        self.instances().iter().filter(|instance| instance.endpoint.start_probe(None)).for_each(spawn_probe);
+    }
+
     fn has_responded_within(&self, period: Duration) -> bool {
-        self.instances().iter().any(|instance| instance.endpoint.has_responded_within(period))
+        self.instances().iter().any(|instance| instance.health().has_responded_within(period))
     }
 }
 
@@ -125,7 +137,7 @@ pub(super) fn spawn_front_proxy_probe(instance: &Arc<Instance>) {
     let endpoint = Arc::clone(&instance.endpoint);
     let probe = async move {
         let renewed = front_proxy_check::renew_verdict(&endpoint).await;
-        if matches!(renewed, Err(ConnectError::Timeout { .. })) && !endpoint.has_failed_to_connect() {
+        if matches!(renewed, Err(ConnectError::Timeout { .. })) && endpoint.health().dial_failures.is_none() {
             probe(&endpoint, ClientKind::Certificates, Role::Review).await;
         }
     };
@@ -136,7 +148,7 @@ pub(super) fn spawn_front_proxy_probe(instance: &Arc<Instance>) {
 async fn probe(endpoint: &Endpoint, kind: ClientKind, role: Role) -> bool {
     let has_responded = timeout(PROBE_TIMEOUT, ask_livez(endpoint, kind, role)).await == Ok(Some(()));
     if has_responded {
-        endpoint.reachability(kind).record_probe_response(Instant::now());
+        endpoint.record(Event::Reached(kind));
     }
     has_responded
 }
@@ -157,7 +169,7 @@ async fn ask_livez(endpoint: &Endpoint, kind: ClientKind, role: Role) -> Option<
     transport.set_uri(endpoint, &PROBE_PATH, &mut request).ok()?;
     let counted = endpoint.requests.start(Purpose::Health);
     let response = counted.finish(transport.send(request).await).ok()?;
-    endpoint.record_response(&response);
+    endpoint.record_response(None, &response);
     is_from_apiserver(&response).then_some(())
 }
 

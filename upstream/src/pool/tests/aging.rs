@@ -24,7 +24,7 @@ async fn an_aged_connection_serves_while_new_ones_are_refused_or_dropped() {
         tokio::time::pause();
         tokio::time::advance(MAX_AGE).await;
         tokio::time::resume();
-        while !instance.endpoint.has_failed_to_connect() {
+        while instance.health().dial_failures.is_none() {
             assert_eq!(connection_of_a_write(&upstream).await, old, "{admission:?}");
         }
         let reserve = |without_new| {

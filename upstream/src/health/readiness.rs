@@ -25,12 +25,12 @@ pub enum Readiness {
 
 /// The last result of an instance, and how long it has been failing.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct ReadinessRecord {
-    pub(crate) state: Readiness,
+pub(super) struct ReadinessRecord {
+    pub(super) state: Readiness,
     /// When the first and the last of the current failures were seen.
     failures: Option<(Instant, Instant)>,
     /// Whether the last response named a failed check of etcd.
-    pub(crate) lacks_etcd: bool,
+    pub(super) lacks_etcd: bool,
     /// If the last probe got no response: when a probe last found the instance responding to nothing else either.
     down_at: Option<Instant>,
     /// Since when every response has been that of an apiserver which starts or stops.
@@ -62,7 +62,7 @@ impl Readiness {
 
 impl ReadinessRecord {
     /// `is_responsive` says whether any other request has lately had a response.
-    pub(crate) fn record(&mut self, response: Option<&Response<Bytes>>, is_responsive: bool, now: Instant) {
+    pub(super) fn record(&mut self, response: Option<&Response<Bytes>>, is_responsive: bool, now: Instant) {
         self.state = Readiness::of(response);
         let first = self.failures.map_or(now, |(first, _)| first);
         self.failures = (self.state == Readiness::NotReady).then_some((first, now));
@@ -77,17 +77,17 @@ impl ReadinessRecord {
     }
 
     /// Whether the apiserver responds, but is starting or stopping.
-    pub(crate) fn is_starting(&self, now: Instant) -> bool {
+    pub(super) fn is_starting(&self, now: Instant) -> bool {
         self.starting_since.is_some_and(|since| now - since < MAX_START_TIME)
     }
 
     /// Whether the apiserver was stopping, down or starting at the last probe, which can be 3 s old.
-    pub(crate) fn is_restarting(&self, now: Instant) -> bool {
+    pub(super) fn is_restarting(&self, now: Instant) -> bool {
         self.down_at.is_some_and(|at| now - at < MAX_START_TIME) || self.is_starting(now)
     }
 
     /// The time from the first to the last of the failures in a row.
-    pub(crate) fn failing_for(&self) -> Duration {
+    pub(super) fn failing_for(&self) -> Duration {
         self.failures.map(|(first, last)| last - first).unwrap_or_default()
     }
 }
