@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use http::{Response, StatusCode};
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 use tracing::{info, warn};
 use weir_daemon::{Lifecycle, Retried};
@@ -11,7 +12,7 @@ use weir_daemon::{Lifecycle, Retried};
 use crate::credentials::CredentialStore;
 use crate::error::ConnectError;
 use crate::gateway::is_from_apiserver;
-use crate::health::{ClientKind, Event, Health, Snapshot};
+use crate::health::{ClientKind, Event, FailedDial, Health, Snapshot};
 use crate::metrics::RequestCounts;
 use crate::resolve::Target;
 use crate::server_headers::ServerHeaders;
@@ -25,6 +26,8 @@ pub(crate) struct Endpoint {
     pub(crate) server_headers: Arc<ServerHeaders>,
     pub(crate) lifecycle: Lifecycle,
     health: Mutex<Health>,
+    /// One permit: see [`Self::wait_for_dial`].
+    dial_turn: Semaphore,
     /// Whether weir's own credentials got 401, and no request with them has succeeded since.
     is_unauthorized: AtomicBool,
     /// False if the last successful response to one of weir's own requests lacked `Audit-Id`.
@@ -46,6 +49,7 @@ impl Endpoint {
             server_headers,
             lifecycle,
             health: Mutex::default(),
+            dial_turn: Semaphore::new(1),
             is_unauthorized: AtomicBool::new(false),
             expects_audit_id: AtomicBool::new(true),
         }
@@ -103,6 +107,24 @@ impl Endpoint {
         }
     }
 
+    /// Waits until a request may dial, which it does while it holds the result.
+    ///
+    /// While the instance keeps refusing connections, one request dials at a time, and its refusal counts for all that had
+    /// `arrived` before the dial began. A later request needs a later dial, since the apiserver may have come back in between.
+    /// Each dial has a timeout, which ends the turns.
+    pub(crate) async fn wait_for_dial(
+        &self,
+        arrived: Instant,
+    ) -> Result<Option<SemaphorePermit<'_>>, ConnectError> {
+        let must_wait = |health: Snapshot| health.keeps_refusing() && !health.has_refused_since(arrived);
+        let turn = if must_wait(self.health()) { self.dial_turn.acquire().await.ok() } else { None };
+        let health = self.health();
+        if health.has_refused_since(arrived) {
+            return Err(ConnectError::JustFailed { instance: self.name().to_owned() });
+        }
+        Ok(turn.filter(|_| health.keeps_refusing()))
+    }
+
     pub(crate) fn record_connected(&self) {
         if let Some(failures) = self.record(Event::Connected).dial_failures {
             info!(instance = self.name(), failures = failures.count, "instance can be reached again");
@@ -110,9 +132,10 @@ impl Endpoint {
     }
 
     /// Only the first failure in a row is logged.
-    pub(crate) fn record_connect_failure(&self, error: &ConnectError) {
+    pub(crate) fn record_connect_failure(&self, started: Instant, error: &ConnectError) {
         Retried::Apiserver.failed(self.name(), error);
-        if self.record(Event::DialFailed).dial_failures.is_none() {
+        let dial = FailedDial { started, is_refusal: error.is_refusal() };
+        if self.record(Event::DialFailed(dial)).dial_failures.is_none() {
             let remedy = error.remedy();
             let error = error as &dyn std::error::Error;
             let proxy = self.target.proxy.as_ref().map(tracing::field::display);

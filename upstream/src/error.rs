@@ -302,6 +302,16 @@ impl ConnectError {
         }
     }
 
+    /// Whether a dial was refused or cut, as any other dial would be. A failure of TLS itself may be due to the dial's
+    /// credentials, and a dial that hangs must not hold up others.
+    pub(crate) fn is_refusal(&self) -> bool {
+        match self {
+            Self::Tcp { .. } => true,
+            Self::Tls { source, .. } => !is_tls_error(source),
+            _ => false,
+        }
+    }
+
     /// Whether the instance is unreachable, as opposed to being at its limit or refusing this request.
     pub(crate) fn is_outage(&self) -> bool {
         match self {
@@ -336,6 +346,11 @@ impl ForwardError {
             Self::Timeout => FailureKind::Timeout,
         }
     }
+}
+
+/// Whether a handshake failed in TLS itself, and not because the connection was cut.
+pub(crate) fn is_tls_error(error: &io::Error) -> bool {
+    matches!(error.get_ref(), Some(inner) if inner.is::<rustls::Error>())
 }
 
 fn tls_remedy(error: &rustls::Error) -> Option<&'static str> {

@@ -14,6 +14,7 @@
 //! [`Passthrough::Works`].
 
 mod contact;
+mod dials;
 pub(crate) mod readiness;
 #[cfg(test)]
 mod tests;
@@ -26,11 +27,8 @@ use tokio::time::Instant;
 
 use self::contact::{Contact, EXPIRY};
 pub(crate) use self::contact::{PROBE_DELAY, PROBE_INTERVAL};
+pub(crate) use self::dials::{DialFailures, FailedDial};
 use self::readiness::{Readiness, ReadinessRecord};
-
-/// After a failed dial, an instance is tried last for this long, doubling with each further failure.
-const MIN_BACKOFF: Duration = Duration::from_secs(1);
-const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
 /// An instance that works responds at least this often, since its `/readyz` is asked every 3 s.
 const RESPONSE_INTERVAL: Duration = Duration::from_secs(5);
@@ -52,7 +50,7 @@ pub enum ClientKind {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Event<'a> {
     Connected,
-    DialFailed,
+    DialFailed(FailedDial),
     /// The apiserver has responded, with any status. A request that weir has sent for a client names the client's kind.
     Responded(Option<ClientKind>),
     /// A client's request has found no connection.
@@ -112,13 +110,6 @@ pub(crate) struct Snapshot {
     passthrough: [Passthrough; 2],
 }
 
-/// The dials that have failed in a row.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct DialFailures {
-    pub(crate) count: u32,
-    pub(crate) last: Instant,
-}
-
 /// All that weir knows of the health of one instance.
 #[derive(Debug, Default)]
 pub(crate) struct Health {
@@ -143,9 +134,8 @@ impl Health {
     pub(crate) fn record(&mut self, event: Event<'_>, now: Instant) {
         match event {
             Event::Connected => self.dial_failures = None,
-            Event::DialFailed => {
-                let count = self.dial_failures.map_or(1, |failures| failures.count.saturating_add(1));
-                self.dial_failures = Some(DialFailures { count, last: now });
+            Event::DialFailed(dial) => {
+                self.dial_failures = Some(DialFailures::after(self.dial_failures, dial, now))
             }
             Event::Responded(kind) => {
                 self.contact.record_response(now);
@@ -228,13 +218,6 @@ impl ClientPath {
     }
 }
 
-impl DialFailures {
-    pub(crate) fn is_backing_off(self, now: Instant) -> bool {
-        let backoff = MIN_BACKOFF.saturating_mul(2_u32.saturating_pow(self.count - 1));
-        now - self.last < backoff.min(MAX_BACKOFF)
-    }
-}
-
 impl State {
     pub(crate) fn is_silent(self) -> bool {
         matches!(self, Self::Silent { .. })
@@ -242,6 +225,15 @@ impl State {
 }
 
 impl Snapshot {
+    /// Whether the instance keeps refusing connections, and has refused a dial that began after `time`.
+    pub(crate) fn has_refused_since(&self, time: Instant) -> bool {
+        self.dial_failures.is_some_and(|failures| failures.last_refused > Some(time))
+    }
+
+    pub(crate) fn keeps_refusing(&self) -> bool {
+        self.dial_failures.is_some_and(|failures| failures.last_refused.is_some())
+    }
+
     pub(crate) fn passthrough(&self, kind: ClientKind) -> Passthrough {
         self.passthrough[kind as usize]
     }

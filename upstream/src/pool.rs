@@ -22,6 +22,7 @@ mod sub_pool;
 use std::sync::{Arc, Mutex};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
 use weir_daemon::limiter::{ConcurrencyLimiter, ConcurrencyLimits, LimiterPermit};
 
 use self::connections::{ConnectionSet, SharedHttp2};
@@ -164,9 +165,9 @@ impl Pool {
         let reserved = match checkout {
             Checkout::Reuse => pool.reuse_or_open(endpoint, WithoutNew::UseAged).await?,
             Checkout::ReuseYoung => pool.reuse_or_open(endpoint, WithoutNew::Fail).await?,
-            Checkout::New => pool.open(endpoint).await?,
+            Checkout::New => pool.open(endpoint, Instant::now()).await?,
             Checkout::Dedicated => {
-                let transport = pool.connect(endpoint).await?;
+                let transport = pool.connect(endpoint, Instant::now()).await?;
                 return Ok(PooledConnection {
                     transport,
                     identity,

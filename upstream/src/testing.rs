@@ -56,6 +56,8 @@ pub(crate) struct Peer {
 pub(crate) enum Admission {
     Serve,
     Close,
+    /// Closes a connection when the admission next changes.
+    CloseLater,
     Ignore,
 }
 
@@ -153,12 +155,13 @@ impl TestServer {
         let connections = Arc::new(AtomicUsize::new(0));
         let counted = Arc::clone(&connections);
         let spawner = lifecycle.clone();
-        let (admission, admissions) = watch::channel(Admission::Serve);
+        let (admission, mut admissions) = watch::channel(Admission::Serve);
         lifecycle.spawn("test server", async move {
             loop {
                 let (stream, _) = listener.accept().await.unwrap();
                 let connection = counted.fetch_add(1, Ordering::SeqCst);
-                let admission = *admissions.borrow();
+                let admission = *admissions.borrow_and_update();
+                let mut changes = admissions.clone();
                 let acceptor = acceptor.clone();
                 let handler = handler.clone();
                 let lifecycle = spawner.clone();
@@ -166,6 +169,7 @@ impl TestServer {
                     match admission {
                         Admission::Serve => {}
                         Admission::Close => return,
+                        Admission::CloseLater => return changes.changed().await.unwrap_or_default(),
                         Admission::Ignore => std::future::pending().await,
                     }
                     if protocol == ServerProtocol::Plain {

@@ -23,7 +23,7 @@ use hyper::{
     client::conn::{TrySendError, http1, http2},
 };
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 use tracing::debug;
 use weir_daemon::TaskExecutor;
 
@@ -37,7 +37,7 @@ use crate::{
     credentials::{ReloadCause, TlsIdentity},
     egress::EgressProxy,
     endpoint::Endpoint,
-    error::ConnectError,
+    error::{ConnectError, is_tls_error},
     request::RequestBody,
 };
 
@@ -147,13 +147,14 @@ impl ConnectOptions {
 
 /// Opens a connection to the instance and records the result in its health.
 pub(crate) async fn open(endpoint: &Endpoint, options: ConnectOptions) -> Result<Transport, ConnectError> {
+    let started = Instant::now();
     let opened = match tokio::time::timeout(CONNECT_TIMEOUT, connect(endpoint, options)).await {
         Ok(opened) => opened,
         Err(_) => Err(ConnectError::Timeout { instance: endpoint.name().to_owned() }),
     };
     match &opened {
         Ok(_) => endpoint.record_connected(),
-        Err(error) => endpoint.record_connect_failure(error),
+        Err(error) => endpoint.record_connect_failure(started, error),
     }
     opened
 }
@@ -173,7 +174,7 @@ async fn connect(endpoint: &Endpoint, options: ConnectOptions) -> Result<Transpo
 async fn stream_with_reload(endpoint: &Endpoint, identity: TlsIdentity) -> Result<Stream, ConnectError> {
     let generation = endpoint.credentials.generation();
     let first = stream(endpoint, identity).await;
-    let is_rejected = matches!(&first, Err(ConnectError::Tls { source, .. }) if dial::is_tls_error(source));
+    let is_rejected = matches!(&first, Err(ConnectError::Tls { source, .. }) if is_tls_error(source));
     if is_rejected && endpoint.credentials.reload(ReloadCause::ConnectionFailed, generation).await {
         return stream(endpoint, identity).await;
     }

@@ -12,6 +12,7 @@ use std::{pin::pin, sync::Arc, time::Duration};
 
 use http::{HeaderMap, Method, Request, Response, StatusCode, header, uri::PathAndQuery};
 use hyper::body::Incoming;
+use tokio::time::Instant;
 
 use super::{ForwardedBody, PoolKind, shard_check::MustBeFiltered};
 use crate::{
@@ -118,8 +119,8 @@ impl<'a> RetryingRequest<'a> {
     }
 
     /// Tries the instances in order, in two rounds: a load balancer may cut one connection attempt and accept
-    /// the next. The second round skips the instances that are at their limit, rejected the request or timed
-    /// out.
+    /// the next. The second round skips the instances that are at their limit, rejected the request, timed
+    /// out, or keep refusing connections.
     ///
     /// With several instances, an aged connection is used only in the second round. Its host may have vanished, and a write
     /// on it could not be repeated at another instance.
@@ -138,10 +139,13 @@ impl<'a> RetryingRequest<'a> {
                 continue;
             }
             self.prefers_young = has_choice && turn < instances.len();
+            let tried_at = Instant::now();
             match self.try_instance(&instances[index]).await {
                 Ok(response) => return Ok(response),
                 Err(AttemptError::Unreachable(error)) => {
-                    if !error.is_outage() || error.kind() == FailureKind::Timeout {
+                    let is_refused =
+                        !self.prefers_young && instances[index].health().has_refused_since(tried_at);
+                    if is_refused || !error.is_outage() || error.kind() == FailureKind::Timeout {
                         skipped.push(index);
                     }
                     unreachable = Some(error);

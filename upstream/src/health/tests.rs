@@ -22,16 +22,24 @@ impl Timeline {
         self.health.record(event, self.at(millis));
     }
 
+    fn refuse(&mut self, started: u64, ended: u64) {
+        self.record(ended, Event::DialFailed(FailedDial { started: self.at(started), is_refusal: true }));
+    }
+
+    fn snapshot(&self, millis: u64) -> Snapshot {
+        self.health.snapshot(self.at(millis))
+    }
+
     fn probe(&mut self, millis: u64, kind: Option<ClientKind>) -> bool {
         self.health.start_probe(kind, self.at(millis))
     }
 
     fn state(&self, millis: u64) -> State {
-        self.health.snapshot(self.at(millis)).state
+        self.snapshot(millis).state
     }
 
     fn tokens(&self, millis: u64) -> Passthrough {
-        self.health.snapshot(self.at(millis)).passthrough(TOKENS)
+        self.snapshot(millis).passthrough(TOKENS)
     }
 }
 
@@ -65,13 +73,29 @@ fn each_failed_dial_makes_an_instance_unreachable_for_longer_up_to_a_limit() {
     let mut line = Timeline::new();
     let mut now = 0;
     for seconds in [1, 2, 4, 8, 16].into_iter().chain([30; 40]) {
-        line.record(now, Event::DialFailed);
+        line.refuse(now, now);
         now += seconds * 1_000;
         assert_eq!([line.state(now - 1), line.state(now)], [State::Unreachable, State::Up], "{seconds}");
     }
-    line.record(now, Event::DialFailed);
+    line.refuse(now, now);
     line.record(now, Event::Connected);
     assert_eq!(line.state(now), State::Up);
+}
+
+#[test]
+fn an_instance_keeps_refusing_from_a_repeated_refusal_until_any_other_result() {
+    let mut line = Timeline::new();
+    let timeout = Event::DialFailed(FailedDial { started: line.at(0), is_refusal: false });
+    for other in [Event::Connected, timeout] {
+        line.refuse(0, 80);
+        line.refuse(10, 90);
+        assert!(!line.snapshot(90).keeps_refusing(), "neither dial was a second attempt");
+        line.refuse(100, 180);
+        line.refuse(95, 185);
+        assert_eq!([99, 100].map(|time| line.snapshot(185).has_refused_since(line.at(time))), [true, false]);
+        line.record(5_000, other);
+        assert!(!line.snapshot(5_000).keeps_refusing(), "{other:?}");
+    }
 }
 
 #[test]
@@ -81,10 +105,10 @@ fn a_restart_passes_through_all_states() {
     line.record(0, Event::Responded(None));
     line.record(0, Event::Readyz(Some(&readyz(503))));
     assert_eq!(line.state(0), State::Starting);
-    line.record(1_000, Event::DialFailed);
+    line.refuse(1_000, 1_000);
     assert!(line.probe(1_000, None));
     assert_eq!(line.state(1_000), State::Unreachable);
-    line.record(2_000, Event::DialFailed);
+    line.refuse(2_000, 2_000);
     assert_eq!(line.state(2_000), State::Silent { since: line.at(0) });
     for event in [Event::Connected, Event::Responded(None), Event::Readyz(Some(&readyz(403)))] {
         line.record(3_000, event);

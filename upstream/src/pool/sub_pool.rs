@@ -128,6 +128,7 @@ impl SubPool {
         if let Some(reserved) = self.reserve() {
             return Ok(reserved);
         }
+        let arrived = Instant::now();
         let may_fail = without_new == WithoutNew::Fail && !lock(&self.connections).is_http1;
         if may_fail || self.has_aged() {
             let has_opened = Box::pin(self.open_in_background(endpoint)).await;
@@ -139,7 +140,7 @@ impl SubPool {
             }
         }
         if !lock(&self.connections).shares_new_connections() {
-            return self.open(endpoint).await;
+            return self.open(endpoint, arrived).await;
         }
         let waiting_since = Instant::now();
         // The semaphore is never closed, so only the timeout can fail.
@@ -148,11 +149,15 @@ impl SubPool {
         if let Some(reserved) = self.reserve() {
             return Ok(reserved);
         }
-        if endpoint.health().dial_failures.is_some_and(|failures| failures.last >= waiting_since) {
+        // After a first failure or a timeout, the request moves on, and can return in its second round.
+        let health = endpoint.health();
+        if !health.keeps_refusing()
+            && health.dial_failures.is_some_and(|failures| failures.last >= waiting_since)
+        {
             return Err(ConnectError::JustFailed { instance: endpoint.name().to_owned() });
         }
         lock(&self.connections).dialed_at = Some(Instant::now());
-        self.open(endpoint).await
+        self.open(endpoint, arrived).await
     }
 
     pub(super) fn has_aged(&self) -> bool {
@@ -181,7 +186,7 @@ impl SubPool {
     }
 
     async fn open_replacement(&self, endpoint: &Endpoint) {
-        match self.open(endpoint).await {
+        match self.open(endpoint, Instant::now()).await {
             Ok(Reserved::Http2(shared)) => lock(&self.connections).release_stream(&shared),
             // The old connections would outlast the refusal of weir's front-proxy certificate.
             Err(error) if !error.is_outage() => lock(&self.connections).retire_aged(),
@@ -197,10 +202,10 @@ impl SubPool {
             .or_else(|| connections.take_http1().map(Reserved::Http1))
     }
 
-    /// Opens a connection and adds it to the pool.
-    pub(super) async fn open(&self, endpoint: &Endpoint) -> Result<Reserved, ConnectError> {
+    /// Opens a connection for a request that has needed it since `arrived`, and adds it to the pool.
+    pub(super) async fn open(&self, endpoint: &Endpoint, arrived: Instant) -> Result<Reserved, ConnectError> {
         let fingerprint = endpoint.credentials.fingerprint(self.options.identity);
-        let transport = self.connect(endpoint).await?;
+        let transport = self.connect(endpoint, arrived).await?;
         let mut connections = lock(&self.connections);
         connections.retire_aged();
         connections.is_http1 = matches!(transport, Transport::Http1(_));
@@ -211,8 +216,14 @@ impl SubPool {
     }
 
     /// Opens a connection. A front-proxy connection is verified before use.
-    pub(super) async fn connect(&self, endpoint: &Endpoint) -> Result<Transport, ConnectError> {
+    pub(super) async fn connect(
+        &self,
+        endpoint: &Endpoint,
+        arrived: Instant,
+    ) -> Result<Transport, ConnectError> {
+        let turn = endpoint.wait_for_dial(arrived).await?;
         let mut transport = transport::open(endpoint, self.options).await?;
+        drop(turn);
         if self.options.identity.is_front_proxy() {
             front_proxy_check::verify(endpoint, &mut transport).await?;
         }

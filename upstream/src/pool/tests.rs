@@ -1,6 +1,7 @@
 //! Tests of which requests share connections and concurrency limits.
 
 mod aging;
+mod refusals;
 
 use std::time::Duration;
 

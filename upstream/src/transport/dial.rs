@@ -55,11 +55,6 @@ pub(crate) async fn tcp(addresses: &[SocketAddr], timeout: Duration) -> io::Resu
     DirectStream::connect(last, set_options).await
 }
 
-/// Whether a handshake failed in TLS itself, and not because the connection was cut.
-pub(crate) fn is_tls_error(error: &io::Error) -> bool {
-    matches!(error.get_ref(), Some(inner) if inner.is::<rustls::Error>())
-}
-
 /// Performs the TLS handshake.
 pub(crate) async fn tls(
     stream: Socket,

@@ -73,7 +73,7 @@ async fn dropped_attempts_delay_one_write_by_a_second_for_each_instance() {
         tokio::time::advance(MAX_AGE).await;
         // Over a minute, attempts time out, and their backoffs end.
         for turn in 0..60 {
-            let started = tokio::time::Instant::now();
+            let started = Instant::now();
             connection_of_a_write(&upstream).await;
             let expected = if turn == 0 { count } else { 0 };
             assert_eq!(started.elapsed().as_secs(), expected, "turn {turn} with {count} instances");
