@@ -111,7 +111,7 @@ impl Endpoint {
     ///
     /// While the instance keeps refusing connections, one request dials at a time, and its refusal counts for all that had
     /// `arrived` before the dial began. A later request needs a later dial, since the apiserver may have come back in between.
-    /// Each dial has a timeout, which ends the turns.
+    /// The caller sets the timeout.
     pub(crate) async fn wait_for_dial(
         &self,
         arrived: Instant,

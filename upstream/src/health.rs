@@ -126,8 +126,8 @@ pub(crate) struct Health {
 #[derive(Clone, Copy, Debug, Default)]
 struct ClientPath {
     contact: Contact,
-    /// Whether a request has found no connection since a new connection last worked.
-    lacks_connection: bool,
+    /// The first request that has found no connection since a new connection last worked.
+    failed_at: Option<Instant>,
 }
 
 impl Health {
@@ -139,18 +139,16 @@ impl Health {
             }
             Event::Responded(kind) => {
                 self.contact.record_response(now);
-                if let Some(path) = kind.map(|kind| self.path(kind)).filter(|path| !path.lacks_connection) {
+                if let Some(path) = kind.map(|kind| self.path(kind)).filter(|path| path.failed_at.is_none()) {
                     path.contact.record_response(now);
                 }
             }
             Event::NoConnection(kind) => {
-                let path = self.path(kind);
-                path.lacks_connection = true;
-                path.contact.record_failure(now);
+                self.path(kind).failed_at.get_or_insert(now);
             }
             Event::Reached(kind) => {
                 let path = self.path(kind);
-                path.lacks_connection = false;
+                path.failed_at = None;
                 path.contact.record_response(now);
             }
             Event::FrontProxyChecked { is_rejected } => {
@@ -206,9 +204,10 @@ impl Health {
 
 impl ClientPath {
     fn passthrough(&self, now: Instant) -> Passthrough {
-        if self.contact.unanswered_for(now) >= LOST_AFTER {
+        let failed_for = self.failed_at.map(|at| now - at).unwrap_or_default();
+        if failed_for.max(self.contact.unanswered_for(now)) >= LOST_AFTER {
             Passthrough::Lost
-        } else if self.contact.unanswered_since.is_some() {
+        } else if self.failed_at.is_some() || self.contact.unanswered_since.is_some() {
             Passthrough::Failing
         } else if self.contact.has_responded_within(EXPIRY, now) {
             Passthrough::Works

@@ -120,7 +120,7 @@ impl<'a> RetryingRequest<'a> {
 
     /// Tries the instances in order, in two rounds: a load balancer may cut one connection attempt and accept
     /// the next. The second round skips the instances that are at their limit, rejected the request, timed
-    /// out, or keep refusing connections.
+    /// out, or are down.
     ///
     /// With several instances, an aged connection is used only in the second round. Its host may have vanished, and a write
     /// on it could not be repeated at another instance.
@@ -143,8 +143,7 @@ impl<'a> RetryingRequest<'a> {
             match self.try_instance(&instances[index]).await {
                 Ok(response) => return Ok(response),
                 Err(AttemptError::Unreachable(error)) => {
-                    let is_refused =
-                        !self.prefers_young && instances[index].health().has_refused_since(tried_at);
+                    let is_refused = !self.prefers_young && is_down(&instances[index], tried_at);
                     if is_refused || !error.is_outage() || error.kind() == FailureKind::Timeout {
                         skipped.push(index);
                     }
@@ -397,6 +396,13 @@ impl<'a> RetryingRequest<'a> {
         self.upstream.credential_cache().record(self.token, &self.method, response.status());
         ForwardedBody::wrap(response, connection)
     }
+}
+
+/// Whether a second attempt is futile. An instance that responds to anything may be a load balancer with one dead backend, or
+/// may have an open connection that has become free.
+fn is_down(instance: &Instance, tried_at: Instant) -> bool {
+    let health = instance.health();
+    health.state.is_silent() && health.has_refused_since(tried_at)
 }
 
 #[cfg(test)]

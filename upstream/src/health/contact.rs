@@ -1,4 +1,4 @@
-//! The last response on one path to an instance, and the attempts that have got none since.
+//! The last response on one path to an instance, and the probes that have got none since.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ pub(super) const EXPIRY: Duration = Duration::from_secs(10);
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Contact {
     pub(super) last_response: Option<Instant>,
-    /// The first probe or failed request after `last_response`.
+    /// The first probe after `last_response`.
     pub(super) unanswered_since: Option<Instant>,
     /// The last probe after `last_response`.
     last_probe: Option<Instant>,
@@ -27,10 +27,6 @@ pub(super) struct Contact {
 impl Contact {
     pub(super) fn record_response(&mut self, now: Instant) {
         *self = Self { last_response: Some(now), unanswered_since: None, last_probe: None };
-    }
-
-    pub(super) fn record_failure(&mut self, now: Instant) {
-        self.unanswered_since.get_or_insert(now);
     }
 
     /// Returns whether a probe is due, and if so counts it as unanswered.
@@ -48,7 +44,7 @@ impl Contact {
         self.last_response.is_some_and(|at| now - at < period)
     }
 
-    /// How long attempts have got no response. Zero if the last probe has expired.
+    /// How long probes have got no response. Zero if the last probe has expired.
     pub(super) fn unanswered_for(&self, now: Instant) -> Duration {
         let has_expired = self.last_probe.is_some_and(|at| now - at >= EXPIRY);
         self.unanswered_since.filter(|_| !has_expired).map(|since| now - since).unwrap_or_default()

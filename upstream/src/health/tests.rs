@@ -127,8 +127,10 @@ fn only_a_new_connection_makes_up_for_a_request_that_found_none() {
     line.record(5_000, Event::FrontProxyChecked { is_rejected: false });
     assert_eq!([line.tokens(9_999), line.tokens(10_000)], [Passthrough::Failing, Passthrough::Lost]);
     assert_eq!(line.state(10_000), State::Up);
-    line.record(10_000, Event::Reached(TOKENS));
-    assert_eq!(line.tokens(10_000), Passthrough::Works);
+    assert!(line.probe(10_000, Some(TOKENS)));
+    assert_eq!(line.tokens(60_000), Passthrough::Lost, "unlike a probe, a failed request does not expire");
+    line.record(60_000, Event::Reached(TOKENS));
+    assert_eq!(line.tokens(60_000), Passthrough::Works);
 }
 
 #[test]

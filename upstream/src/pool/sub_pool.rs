@@ -36,7 +36,7 @@ pub(super) const PER_CLIENT_DIVISOR: usize = 4;
 /// The timeout for waiting on a concurrent connection attempt: two connect timeouts.
 const DIAL_WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long requests wait for an attempt to connect while an aged connection could carry them.
+/// How long requests wait for an attempt to connect while an aged connection could carry them, or they could dial themselves.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(1);
 
 // A request waits out a whole connection attempt only if it has no aged connection to use.
@@ -221,7 +221,10 @@ impl SubPool {
         endpoint: &Endpoint,
         arrived: Instant,
     ) -> Result<Transport, ConnectError> {
-        let turn = endpoint.wait_for_dial(arrived).await?;
+        // A dial that hangs is no refusal, and must not keep this request from an apiserver that is back.
+        let turn = tokio::time::timeout(REPLACEMENT_TIMEOUT, endpoint.wait_for_dial(arrived))
+            .await
+            .unwrap_or(Ok(None))?;
         let mut transport = transport::open(endpoint, self.options).await?;
         drop(turn);
         if self.options.identity.is_front_proxy() {

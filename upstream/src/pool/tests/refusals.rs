@@ -3,6 +3,7 @@
 use futures_util::future::join_all;
 
 use super::*;
+use crate::health::PROBE_INTERVAL;
 use crate::testing::Admission;
 
 /// Requests for different sub-pools. A log has a connection to itself.
@@ -17,13 +18,19 @@ async fn is_passed(upstream: &Upstream, (method, path): (Method, &str)) -> bool 
     upstream.forward(request(method, path), Affinity(0)).await.is_ok()
 }
 
-/// A server behind a load balancer without a backend, which has already failed a request.
+/// A server behind a load balancer without a backend, which has already failed a request and a probe.
 async fn outage(lifecycle: &Lifecycle, protocol: ServerProtocol) -> (TestServer, Upstream) {
     let server = TestServer::start(lifecycle, protocol, |_| async { Ok(text("")) }).await;
     let upstream = server.upstream(lifecycle, &serde_json::json!({})).await;
     server.admission.send_replace(Admission::Close);
     assert!(!is_passed(&upstream, (Method::GET, "/")).await);
     assert_eq!(server.connections(), 2, "a load balancer may cut one connection and accept the next");
+    assert!(!is_passed(&upstream, (Method::GET, "/")).await);
+    assert_eq!(server.connections(), 4, "the instance is not silent yet");
+    upstream.instances()[0].endpoint.start_probe(None);
+    tokio::time::pause();
+    tokio::time::advance(PROBE_INTERVAL).await;
+    tokio::time::resume();
     (server, upstream)
 }
 
@@ -75,15 +82,19 @@ async fn a_refusal_from_before_the_apiserver_was_back_fails_no_later_request() {
 }
 
 #[tokio::test]
-async fn a_request_that_is_cancelled_leaves_the_dial_to_the_next() {
+async fn a_dial_that_hangs_keeps_no_other_request_from_the_apiserver() {
     let lifecycle = Lifecycle::new();
     let (server, upstream) = outage(&lifecycle, ServerProtocol::Http2).await;
     let before = server.connections();
     server.admission.send_replace(Admission::Ignore);
+    let later = async {
+        until_connections(&server, before + 1).await;
+        server.admission.send_replace(Admission::Serve);
+        is_passed(&upstream, (Method::GET, "/api/v1/namespaces/default/pods/a/log")).await
+    };
     tokio::select! {
-        _ = is_passed(&upstream, (Method::GET, "/")) => unreachable!("its dial hangs"),
-        () = until_connections(&server, before + 1) => {}
+        biased;
+        _ = is_passed(&upstream, (Method::GET, "/")) => panic!("the later request has waited for this dial's timeout"),
+        is_passed = later => assert!(is_passed),
     }
-    server.admission.send_replace(Admission::Serve);
-    assert!(is_passed(&upstream, (Method::PUT, "/")).await);
 }
