@@ -148,12 +148,12 @@ impl FieldTerm {
     /// Whether the object matches the term.
     pub(crate) fn matches(&self, object: &Object) -> bool {
         let value = match self.target {
-            FieldTarget::Name => object.key().name(),
-            FieldTarget::Namespace => object.key().namespace(),
+            FieldTarget::Name => object.key().name().as_bytes(),
+            FieldTarget::Namespace => object.key().namespace().as_bytes(),
             FieldTarget::Field(index) => object.field(index),
-            FieldTarget::NeverSet => "",
+            FieldTarget::NeverSet => b"",
         };
-        (value == &*self.value) != self.is_negated
+        (value == self.value.as_bytes()) != self.is_negated
     }
 }
 

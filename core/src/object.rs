@@ -238,17 +238,18 @@ impl Object {
         self.labels.iter().map(|(key, value)| (self.text(*key), self.text(*value)))
     }
 
-    /// The value of the selectable field at `index`, or empty if the object does not have it.
-    pub fn field(&self, index: usize) -> &str {
+    /// The value of the selectable field at `index`, or empty if the object does not have it. In protobuf it need
+    /// not be UTF-8, since Go does not check its strings.
+    pub fn field(&self, index: usize) -> &[u8] {
         match self.fields.get(index) {
-            None | Some(FieldContent::Absent) => "",
-            Some(FieldContent::At(span)) => self.text(*span),
-            Some(FieldContent::Decoded(text)) => text,
+            None | Some(FieldContent::Absent) => b"",
+            Some(FieldContent::At(span)) => span.of(&self.bytes),
+            Some(FieldContent::Decoded(text)) => text.as_bytes(),
         }
     }
 
     /// The value of each selectable field, in the order of the resource's field table.
-    pub fn fields(&self) -> impl Iterator<Item = &str> {
+    pub fn fields(&self) -> impl Iterator<Item = &[u8]> {
         (0..self.fields.len()).map(|index| self.field(index))
     }
 

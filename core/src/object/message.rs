@@ -78,7 +78,10 @@ impl<'a> ProtobufScanner<'a> {
             };
             let Value::Bytes(span) = field.value else { return Err(ScanError::WrongType(part)) };
             match part {
-                Part::Name => self.found.name = self.text(span)?,
+                // Nothing validates the name of an Event. Its key is then the one that JSON has.
+                Part::Name => {
+                    self.found.name = Text { span, value: String::from_utf8_lossy(&self.bytes[span.range()]) }
+                }
                 Part::Namespace => self.found.namespace = self.text(span)?,
                 Part::Uid => self.found.uid = self.text(span)?,
                 Part::ResourceVersion => self.found.resource_version = self.text(span)?,
@@ -114,7 +117,7 @@ impl<'a> ProtobufScanner<'a> {
         value: Value,
     ) -> Result<(), ScanError> {
         let Some(child) = node.child(number) else { return Ok(()) };
-        self.record_value(child, value)?;
+        self.record_value(child, value);
         let (true, Value::Bytes(span)) = (child.has_children(), value) else { return Ok(()) };
         for field in all.inside(span) {
             let field = field?;
@@ -124,16 +127,18 @@ impl<'a> ProtobufScanner<'a> {
     }
 
     /// Records the value for the paths that end at `node`.
-    fn record_value(&mut self, node: &NumberNode, value: Value) -> Result<(), ScanError> {
+    fn record_value(&mut self, node: &NumberNode, value: Value) {
         for (path, format) in &node.ends {
             let text = match value {
-                Value::Bytes(span) => Some(self.text(span)?),
+                // An object keeps only the span, so any text can stand for bytes that are not UTF-8.
+                Value::Bytes(span) => {
+                    Some(self.text(span).unwrap_or(Text { span, value: Cow::Borrowed("\u{FFFD}") }))
+                }
                 Value::Varint(number) => number_text(number, *format),
                 Value::Fixed => None,
             };
             self.found.fields[*path] = text;
         }
-        Ok(())
     }
 
     fn text(&self, span: Span) -> Result<Text<'a>, ScanError> {

@@ -121,7 +121,10 @@ fn an_event_without_a_source_is_selected_by_its_reporting_component() {
         let event = format!(
             r#"{{"metadata":{{"name":"a","resourceVersion":"1"}},"source":{source},"reportingComponent":"other"}}"#
         );
-        assert_eq!(weir_core::Object::parse(event.as_bytes(), &schema).unwrap().field(index), expected);
+        assert_eq!(
+            weir_core::Object::parse(event.as_bytes(), &schema).unwrap().field(index),
+            expected.as_bytes()
+        );
     }
 }
 

@@ -71,9 +71,15 @@ impl ReadError {
         matches!(self, Self::Watch(WatchError::Order(_)) | Self::LateEvent { .. })
     }
 
-    /// Whether a list has a Table row or a field that weir cannot read. The next list will probably have it too.
+    /// Whether a list has an item, a Table row or a field that weir cannot read. The next list will probably have it too.
     pub(super) fn is_unreadable_list(&self) -> bool {
-        matches!(self, Self::List(ListingError::Page(ListError::Envelope { .. })))
+        matches!(
+            self,
+            Self::List(
+                ListingError::Object(_)
+                    | ListingError::Page(ListError::Envelope { .. } | ListError::TooLong { .. })
+            )
+        )
     }
 
     /// How long the instance has asked clients to wait before the next request.

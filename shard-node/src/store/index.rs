@@ -260,9 +260,9 @@ impl Attribute {
     fn value_hash(&self, object: &Object) -> Option<u64> {
         let value = match self {
             Self::Field(field) => object.field(*field),
-            Self::Label(key) => object.label(key)?,
+            Self::Label(key) => object.label(key)?.as_bytes(),
         };
-        Some(fnv1a64(value.as_bytes()))
+        Some(fnv1a64(value))
     }
 
     fn is_label(&self) -> bool {

@@ -27,7 +27,7 @@ enum Term<'a> {
     Namespace(&'a str),
     /// A field's position in the field table, and its value. An empty value makes no term, because it also
     /// stands for a field that the object lacks.
-    Field(usize, &'a str),
+    Field(usize, &'a [u8]),
     Label(&'a str, &'a str),
 }
 
@@ -68,7 +68,7 @@ fn field_clause(field: &FieldTerm) -> Option<Clause> {
     let term = match field.target {
         FieldTarget::Name => Term::Name(&field.value),
         FieldTarget::Namespace => Term::Namespace(&field.value),
-        FieldTarget::Field(index) => Term::Field(index, &field.value),
+        FieldTarget::Field(index) => Term::Field(index, field.value.as_bytes()),
         FieldTarget::NeverSet => return None,
     };
     Some(term.clause())
@@ -83,12 +83,12 @@ fn label_clause(label: &LabelRequirement) -> Option<Clause> {
 impl Term<'_> {
     fn hash(self) -> TermHash {
         let (attribute, value) = match self {
-            Self::Name(name) => (0, name),
-            Self::Namespace(namespace) => (1, namespace),
+            Self::Name(name) => (0, name.as_bytes()),
+            Self::Namespace(namespace) => (1, namespace.as_bytes()),
             Self::Field(field, value) => (2 + field as u64, value),
-            Self::Label(key, value) => (fnv1a64(key.as_bytes()), value),
+            Self::Label(key, value) => (fnv1a64(key.as_bytes()), value.as_bytes()),
         };
-        TermHash(mix(mix(attribute) ^ fnv1a64(value.as_bytes())))
+        TermHash(mix(mix(attribute) ^ fnv1a64(value)))
     }
 
     fn clause(self) -> Clause {

@@ -46,7 +46,7 @@ fn selector_values(
     object: &Object,
     fields: usize,
 ) -> (String, String, u64, u64, Vec<String>, [Option<String>; 3]) {
-    let fields = (0..fields).map(|index| object.field(index).to_owned()).collect();
+    let fields = (0..fields).map(|index| String::from_utf8(object.field(index).to_vec()).unwrap()).collect();
     let labels = ["app", "tier", "none"].map(|key| object.label(key).map(str::to_owned));
     let key = object.key().to_string();
     let uid = object.uid().to_owned();
@@ -73,18 +73,25 @@ fn zero_values_omitted_from_json_are_absent() {
         Object::parse(&bytes, &schema(group, resource, Representation::PROTOBUF)).unwrap()
     };
     for (value, text) in [(0, ""), (1, "true")] {
-        assert_eq!(object("", "nodes", 2, &Message::default().number(4, value)).field(0), text);
+        assert_eq!(object("", "nodes", 2, &Message::default().number(4, value)).field(0), text.as_bytes());
     }
     for (value, text) in [(0, ""), (7, "7"), (u64::MAX, "-1")] {
-        assert_eq!(object("batch", "jobs", 3, &Message::default().number(5, value)).field(0), text);
+        assert_eq!(
+            object("batch", "jobs", 3, &Message::default().number(5, value)).field(0),
+            text.as_bytes()
+        );
     }
     let replicas = object("", "replicationcontrollers", 3, &Message::default().number(1, 0));
-    assert_eq!(replicas.field(0), "0", "this field is serialized even if 0");
+    assert_eq!(replicas.field(0), b"0", "this field is serialized even if 0");
     let pool = Message::default().nested(2, &Message::default().text(1, "pool-a")).text(3, "n1");
     let slice = object("resource.k8s.io", "resourceslices", 2, &pool);
     let table = schema("resource.k8s.io", "resourceslices", Representation::PROTOBUF);
-    let values =
-        table.table().fields().iter().enumerate().map(|(at, field)| (&*field.label, slice.field(at)));
+    let values = table
+        .table()
+        .fields()
+        .iter()
+        .enumerate()
+        .map(|(at, field)| (&*field.label, str::from_utf8(slice.field(at)).unwrap()));
     assert_eq!(
         values.collect::<Vec<_>>(),
         [("spec.nodeName", "n1"), ("spec.driver", ""), ("spec.pool.name", "pool-a")]
@@ -122,13 +129,25 @@ fn removing_an_annotation_keeps_other_fields() {
 }
 
 #[test]
+fn text_that_is_cut_inside_a_character_is_kept_as_bytes() {
+    let schema = schema("", "events", Representation::Objects(crate::mirror::Format::Protobuf));
+    let reason = schema.table().fields().iter().position(|field| field.label == "reason").unwrap();
+    let mut bytes =
+        Message::default().nested(1, &metadata("a#", "team", "41", &[])).text(3, "b#").into_bytes();
+    bytes.iter_mut().filter(|byte| **byte == b'#').for_each(|byte| *byte = 0xc3);
+    let event = Object::parse(&bytes, &schema).unwrap();
+    assert_eq!((event.key().name(), event.field(reason)), ("a\u{FFFD}", &b"b\xc3"[..]));
+    assert_eq!(event.bytes(), &bytes);
+}
+
+#[test]
 fn rejects_malformed_objects() {
     let scan = |bytes: &[u8]| scan(bytes, &NumberPaths::default()).map(|found| found.metadata);
     assert_eq!(scan(b"\x0a\x02\x0a\x05"), Err(ScanError::UnexpectedEnd));
     assert_eq!(scan(b"\x08\x01"), Err(ScanError::WrongType(Part::Metadata)));
     assert_eq!(scan(b"\x0a\0\x0a\0"), Err(ScanError::WrongType(Part::Metadata)));
     assert_eq!(scan(b"\x0a\x02\x08\x01"), Err(ScanError::WrongType(Part::Name)));
-    assert_eq!(scan(b"\x0a\x03\x0a\x01\xff"), Err(ScanError::NotUtf8 { at: 4 }));
+    assert_eq!(scan(b"\x0a\x03\x1a\x01\xff"), Err(ScanError::NotUtf8 { at: 4 }));
     assert_eq!(scan(b"\x0a\x04\x5a\x02\x08\x01"), Err(ScanError::WrongType(Part::Labels)));
     assert!(Object::parse(b"", &ObjectSchema::bare()).is_err(), "no name");
 }

@@ -83,7 +83,7 @@ fn a_stored_row_is_an_object_with_its_selectable_fields() {
     };
     assert_eq!(
         ["spec.nodeName", "spec.hostNetwork", "status.phase", "status.podIP"].map(field),
-        ["n&1", "true", "Failed", ""]
+        ["n&1", "true", "Failed", ""].map(str::as_bytes)
     );
     assert_eq!(row.label("app"), Some("web"));
 
