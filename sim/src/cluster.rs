@@ -5,6 +5,7 @@
 
 mod inject;
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -58,6 +59,8 @@ pub struct Cluster {
     log: Log,
     record: VecDeque<Record>,
     written: u64,
+    /// See [`Cluster::scanned`].
+    scanned: Cell<usize>,
     backup: Option<Log>,
     instances: Vec<Instance>,
     rules: Vec<Rules>,
@@ -98,6 +101,7 @@ impl Cluster {
             log,
             record: VecDeque::new(),
             written: 0,
+            scanned: Cell::new(0),
             backup: None,
             plan: FaultPlan::default(),
             clock: Clock::Revisions,
@@ -196,6 +200,11 @@ impl Cluster {
         events.iter().for_each(|event| self.publish(event));
     }
 
+    /// The objects that lists and the starts of watches have read from the log, of the resources without a watch cache.
+    pub fn scanned(&self) -> usize {
+        self.scanned.get()
+    }
+
     /// Sends a progress notification to all instances, as etcd does.
     pub fn notify_progress(&mut self) {
         self.instances.iter_mut().for_each(Instance::notify_all);
@@ -266,8 +275,8 @@ impl Cluster {
     }
 
     fn reader(&mut self, id: InstanceId, resource: ResourceId) -> InstanceReader<'_> {
-        let Self { log, instances, catalog, .. } = self;
-        InstanceReader { log, instance: &mut instances[id.0], info: catalog.info(resource) }
+        let Self { log, instances, catalog, scanned, .. } = self;
+        InstanceReader { log, instance: &mut instances[id.0], info: catalog.info(resource), scanned }
     }
 
     fn create_namespaces(&mut self) {

@@ -3,6 +3,7 @@
 //! An instance waits for a revision rather than serve an older one. Nothing here blocks; it returns
 //! [`Step::Wait`]. Pages from the watch cache and from the log encode their continue tokens differently.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use weir_core::continue_token::{ContinueToken, KeySpelling, TokenVersion};
@@ -111,6 +112,7 @@ pub(crate) struct InstanceReader<'a> {
     pub(crate) log: &'a Log,
     pub(crate) instance: &'a mut Instance,
     pub(crate) info: &'a ResourceInfo,
+    pub(crate) scanned: &'a Cell<usize>,
 }
 
 impl ListVersion {
@@ -260,6 +262,13 @@ impl InstanceReader<'_> {
         self.instance.release().serialize(self.info, object)
     }
 
+    /// Counts an object that a read passes over. For one name, etcd reads only that key.
+    pub(crate) fn count_scan(&self, selection: &Selection, object: &Object) {
+        let is_read =
+            !self.info.is_cached() && selection.name().is_none_or(|name| name == object.key().name());
+        self.scanned.set(self.scanned.get() + usize::from(is_read));
+    }
+
     fn current(&self, query: &ListQuery) -> Page {
         self.page(query, self.log.head(), query.limit, KeySpelling::Bare)
     }
@@ -274,7 +283,8 @@ impl InstanceReader<'_> {
         let prefix = query.prefix();
         let from = format!("{prefix}{}", query.start);
         let mut candidates = self.log.objects_at(query.resource, &prefix, &from, at);
-        let wanted = candidates.by_ref().filter(|object| query.selection.matches(object));
+        let read = candidates.by_ref().inspect(|object| self.count_scan(&query.selection, object));
+        let wanted = read.filter(|object| query.selection.matches(object));
         let wanted = wanted.take(limit.unwrap_or(usize::MAX));
         let items: Vec<_> = wanted.map(|object| self.as_served(object)).collect();
         let left = if limit == Some(items.len()) { candidates.count() as u64 } else { 0 };

@@ -29,6 +29,14 @@ impl Selection {
             })
     }
 
+    /// The one name that the field selector allows, if it requires one.
+    pub(crate) fn name(&self) -> Option<&str> {
+        let mut terms = self.fields.requirements().iter();
+        let term = terms
+            .find(|term| term.label == "metadata.name" && term.operator.holds(&term.value, &term.value))?;
+        Some(&term.value)
+    }
+
     /// Whether both selectors are empty.
     pub(crate) fn is_everything(&self) -> bool {
         self.labels.is_everything() && self.fields.is_everything()

@@ -238,6 +238,7 @@ impl InstanceReader<'_> {
         if matches!(query.from, WatchFrom::Initial(_)) {
             let prefix = query.namespace.as_ref().map_or_else(String::new, |own| format!("{own}/"));
             let state = self.log.objects_at(query.resource, &prefix, &prefix, at);
+            let state = state.inspect(|object| self.count_scan(&query.selection, object));
             watch.initial = state.filter(|object| query.selection.matches(object)).map(Arc::clone).collect();
             watch.end_mark = (query.bookmarks == Bookmarks::WithEndMark).then_some(at);
         }

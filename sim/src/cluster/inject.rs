@@ -51,10 +51,19 @@ impl Cluster {
         self.record.push_back(Record::Upheaval(LogDisruption::Compacted(at)));
     }
 
-    fn restore(&mut self) {
+    /// Restores the latest backup beneath running instances, as when the etcd for Events is replaced. Open watches
+    /// continue from their revisions. Watch caches keep their state, so this suits only resources without one.
+    pub fn rewind(&mut self) {
         let Some(backup) = &self.backup else { return };
         self.log.restore(backup);
         self.record.push_back(Record::Upheaval(LogDisruption::Restored(self.log.head())));
+    }
+
+    fn restore(&mut self) {
+        if self.backup.is_none() {
+            return;
+        }
+        self.rewind();
         for instance in &mut self.instances {
             instance.restart(&self.log);
         }
