@@ -47,6 +47,11 @@ func (p *comparer) checkSource(ctx context.Context, r row, request compare.Reque
 		}
 		return ""
 	}
+	// No bookmark brings a mirror of Events to a revision after its last Event, and a comparison proves only the latest state.
+	isBeyondEvents := strings.Contains(request.Path, "/events") && exactRV(request) > lastEventRV
+	if isBeyondEvents && (by == "passed; freshness" || by == "passed; not reached yet") {
+		return ""
+	}
 	switch by {
 	case "passed; too old":
 		if isBefore(request, fullHistoryRV) {
@@ -98,7 +103,9 @@ func TestWrongResponseSourceIsDetected(t *testing.T) {
 		{"/api/v1/pods?watch=1&timeoutSeconds=1", protobuf + ";stream=watch", protobuf, "", "loading", true},
 		{"/api/v1/pods?watch=1&timeoutSeconds=1", "application/json", partial, "", "encoding", true},
 		{"/api/v1/pods?watch=1&timeoutSeconds=1", "application/json", tables, "", "encoding", true},
-		{"/api/v1/events?resourceVersion=0", "application/json", "", `{"kind":"EventList","apiVersion":"v1"}`, "not mirrored", false},
+		{"/api/v1/events?resourceVersion=0", "application/json", "", `{"kind":"EventList","apiVersion":"v1"}`, "not mirrored", true},
+		{"/api/v1/events", "application/json", "", `{"kind":"EventList","apiVersion":"v1"}`, "freshness", true},
+		{"/api/v1/podtemplates?resourceVersion=0", "application/json", "", `{"kind":"PodTemplateList","apiVersion":"v1"}`, "not mirrored", false},
 	} {
 		r := row{id: t.Name(), method: http.MethodGet, path: c.path, auth: "admin", header: http.Header{"Accept": {c.accept}}}
 		request := compare.Request{Method: r.method, Path: r.path, Header: r.header}
@@ -133,6 +140,9 @@ func (p *comparer) isMirrored(r row, request compare.Request) bool {
 	}
 	if oldByName.MatchString(path) {
 		return false // a deprecated watch path with a name but no namespace
+	}
+	if parts[3] == "events" {
+		return !isGet(request) && request.Option("shardSelector") == ""
 	}
 	return !isGet(request) || request.Option("resourceVersion") != ""
 }

@@ -32,10 +32,10 @@ var (
 		{core, "namespaces", false}, {"/apis/apps/v1", "replicasets", true}, {"/apis/apps/v1", "deployments", true}, {"/apis/batch/v1", "jobs", true},
 		{"/apis/rbac.authorization.k8s.io/v1", "clusterroles", false}, {"/apis/discovery.k8s.io/v1", "endpointslices", true},
 		{"/apis/metering.weir.test/v1", "gauges", true}, {"/apis/metering.weir.test/v1", "gauges", true}, {"/apis/metering.weir.test/v1beta1", "gauges", true},
-		{"/apis/metering.weir.test/v1", "depots", false},
+		{"/apis/metering.weir.test/v1", "depots", false}, {core, "events", true}, {"/apis/events.k8s.io/v1", "events", true},
 	}
 	unmirroredPaths = []apiResource{
-		{core, "events", true}, {"/apis/events.k8s.io/v1", "events", true}, {"/apis/coordination.k8s.io/v1", "leases", true}, {core, "replicationcontrollers", true},
+		{"/apis/coordination.k8s.io/v1", "leases", true}, {core, "replicationcontrollers", true},
 		{"/apis/networking.k8s.io/v1", "ingresses", true}, {"/apis/rbac.authorization.k8s.io/v1", "roles", true}, {core, "persistentvolumes", false},
 		{core, "podtemplates", true}, {"/apis/scheduling.k8s.io/v1", "priorityclasses", false},
 	}

@@ -34,16 +34,19 @@ import (
 // plane is the control plane of this run. WEIR_TOPOLOGY chooses how weir runs in front of it.
 var plane *cluster.Cluster
 
-// mirroredResources are the resources that weir mirrors. Requests for events and leases are forwarded.
+// mirroredResources are the resources that weir mirrors. Requests for leases are forwarded.
 var mirroredResources = []string{
 	"pods", "configmaps", "secrets", "nodes", "services", "namespaces", "endpoints", "serviceaccounts",
 	"deployments.apps", "daemonsets.apps", "replicasets.apps", "jobs.batch", "clusterroles.rbac.authorization.k8s.io",
-	"endpointslices.discovery.k8s.io", "gauges.metering.weir.test", "depots.metering.weir.test",
+	"endpointslices.discovery.k8s.io", "gauges.metering.weir.test", "depots.metering.weir.test", "events", "events.events.k8s.io",
 }
 
 // fullHistoryRV is the revision from which every mirror has full history. before is the revision just before
 // history's writes.
 var fullHistoryRV, preStartRV uint64
+
+// lastEventRV is the revision of the newest Event after the preparation.
+var lastEventRV uint64
 
 // expiredRV is a revision that upstream cannot serve: etcd is compacted, and the apiservers restart afterwards.
 const expiredRV = 2
@@ -129,7 +132,33 @@ func prepare(ctx context.Context) error {
 	if err := writeHistory(ctx); err != nil {
 		return err
 	}
-	return plane.Apply(ctx, manifest)
+	if err := plane.Apply(ctx, manifest); err != nil {
+		return err
+	}
+	lastEventRV, err = newestEvent(ctx)
+	return err
+}
+
+func newestEvent(ctx context.Context) (uint64, error) {
+	admin := plane.Upstream(cluster.AdminToken, defaultUserAgent)
+	defer admin.Close()
+	response, err := admin.Send(ctx, client.Request{Path: "/api/v1/events"})
+	if err != nil {
+		return 0, err
+	}
+	var list struct {
+		Items []struct {
+			Metadata struct {
+				ResourceVersion uint64 `json:"resourceVersion,string"`
+			}
+		}
+	}
+	err = json.Unmarshal(response.Body, &list)
+	var newest uint64
+	for _, event := range list.Items {
+		newest = max(newest, event.Metadata.ResourceVersion)
+	}
+	return newest, err
 }
 
 // restart restarts an apiserver to clear its watch cache, and waits until it serves all resources again.

@@ -135,7 +135,7 @@ func (e endpoint) kind() string {
 }
 
 // optInResources are the resources that are mirrored only if configured explicitly.
-var optInResources = []string{"events", "events.events.k8s.io", "leases.coordination.k8s.io", "secrets"}
+var optInResources = []string{"leases.coordination.k8s.io", "secrets"}
 
 // maxConcurrentLoads is how many mirrors load at a time.
 const maxConcurrentLoads = 16
