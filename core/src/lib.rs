@@ -56,7 +56,7 @@ pub use kind_facts::KindFacts;
 pub use mirror::MirrorId;
 pub use object::entry::{Fingerprint, ObjectEntry};
 pub use object::{Object, ObjectKey};
-pub use request_target::RequestTarget;
+pub use request_target::{RequestTarget, UNUSED_NAME};
 pub use resource::{GroupResource, GroupVersionResource};
 pub use resource_version::ResourceVersion;
 pub use slot::{Slot, SlotSet};

@@ -10,6 +10,9 @@ use crate::resource::GroupVersionResource;
 use crate::resource_version::ResourceVersion;
 use crate::selector::FieldSelector;
 
+/// A name and namespace that no object should have. One that did would only make a request for it more expensive.
+pub const UNUSED_NAME: &str = "weir-asks-for-nobody";
+
 /// The path and query of a request to the apiserver. Parameters keep the order in which they were added.
 ///
 /// ```

@@ -11,7 +11,7 @@
 //! | `connection`, [`request`], [`list`], `page_retry`, [`watch`], `error` | its requests to one instance |
 //! | [`discovery`], `facts` | what upstream says about the resource, and how it formats responses |
 //! | `definition`, `api_service`, `object_watch` | the CRD and the APIService of a custom resource, and their changes |
-//! | [`verify`], [`consistency`] | the checks for a restored etcd, and that the shards hold what upstream does |
+//! | [`verify`], `witness`, [`consistency`] | the checks for a restored etcd, and that the shards hold what upstream does |
 //! | [`freshness`] | the probes behind a consistent read |
 //! | `side_requests`, `gap` | further lists and watches, for a catch-up or a subscriber that is behind |
 //! | `idle`, `restarts` | the probes that keep a quiet feed's position recent |
@@ -24,7 +24,7 @@
 mod api_service;
 mod connection;
 pub(crate) mod consistency;
-mod count;
+pub(crate) mod count;
 mod definition;
 pub(crate) mod discovery;
 mod error;
@@ -47,3 +47,4 @@ mod side_requests;
 pub(crate) mod subscription;
 pub(crate) mod verify;
 pub(crate) mod watch;
+mod witness;

@@ -39,6 +39,7 @@ mod warm;
 
 pub use assembly::Assembly;
 pub use feed::consistency::Comparison;
+pub use feed::count::{FirstPage, count};
 pub use feed::discovery::DescribeError;
 pub use feed::freshness::differences::Differences;
 pub use feed::freshness::scope::{Detail, ScopeContent, ScopeEntry};

@@ -135,7 +135,7 @@ impl Health {
         match event {
             Event::Connected => self.dial_failures = None,
             Event::DialFailed(dial) => {
-                self.dial_failures = Some(DialFailures::after(self.dial_failures, dial, now))
+                self.dial_failures = Some(DialFailures::after(self.dial_failures, dial, now));
             }
             Event::Responded(kind) => {
                 self.contact.record_response(now);

@@ -1,6 +1,7 @@
 //! The state that a feed's reflector and subscribers share: the ring and its wakeups.
 
 mod compare;
+mod witness_checks;
 
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
@@ -27,6 +28,7 @@ use super::list::PageSize;
 use super::list::memory::PageBytes;
 use super::metrics::FeedCounters;
 use super::ring::{self, ResumePosition, Ring, RingBounds, RingPoll, SubscriberDemand, SubscriberId};
+use super::witness::Witnesses;
 
 /// The interval at which expired content is dropped from the ring.
 const RING_CLOCK_INTERVAL: Duration = Duration::from_secs(1);
@@ -60,6 +62,7 @@ pub struct FeedHandle {
     counters: FeedCounters,
     pub(super) health: FeedHealth,
     consistency: Consistency,
+    pub(super) witnesses: Witnesses,
     /// The time from which the next sample of built-in objects may be taken.
     next_sample: Mutex<Instant>,
     pub(super) definition: Arc<DefinitionCheck>,
@@ -91,6 +94,7 @@ impl FeedHandle {
             counters,
             health: FeedHealth::default(),
             consistency: Consistency::default(),
+            witnesses: Witnesses::default(),
             next_sample: Mutex::new(Instant::now()),
             definition: Arc::default(),
             event_batches: AtomicU64::new(0),

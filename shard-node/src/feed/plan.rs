@@ -62,6 +62,8 @@ pub(crate) struct FeedPlan {
     instances: usize,
     current: InstanceIndex,
     goal: ReadGoal,
+    /// Whether no watch gets past the position.
+    is_stuck: bool,
     expired: BTreeSet<(InstanceIndex, ResourceVersion)>,
     /// The instances that are not ready, while another one is.
     avoided: BTreeSet<InstanceIndex>,
@@ -111,6 +113,7 @@ impl FeedPlan {
             instances,
             current: InstanceIndex(first % instances),
             goal: ReadGoal::Undecided,
+            is_stuck: false,
             expired: BTreeSet::new(),
             avoided: BTreeSet::new(),
             failures: 0,
@@ -145,6 +148,7 @@ impl FeedPlan {
         let after = match self.goal {
             ReadGoal::Undecided => return None,
             ReadGoal::List => return Some(list),
+            ReadGoal::Log(_) if self.is_stuck => return Some(list),
             ReadGoal::Log(after) => after,
         };
         let with_log = usable.find(|instance| !self.expired.contains(&(*instance, after)));
@@ -168,6 +172,7 @@ impl FeedPlan {
             self.expired.clear();
         }
         self.goal = ReadGoal::Log(at);
+        self.is_stuck = false;
         self.failures = 0;
         self.on_watch_worked();
         self.on_served();
@@ -235,6 +240,11 @@ impl FeedPlan {
         self.expired.insert((instance, after));
     }
 
+    /// Records that no instance can serve a watch from the position, so that the next step is a list.
+    pub(super) fn on_stuck(&mut self) {
+        self.is_stuck = true;
+    }
+
     /// Records a failure and moves to the next instance. Returns the backoff, to which the caller applies
     /// jitter.
     pub(crate) fn on_failed(&mut self, instance: InstanceIndex) -> Duration {
@@ -285,6 +295,7 @@ impl FeedPlan {
     /// Resets the plan after upstream's history was rolled back.
     pub(crate) fn on_restored(&mut self) {
         self.goal = ReadGoal::Undecided;
+        self.is_stuck = false;
         self.expired.clear();
     }
 

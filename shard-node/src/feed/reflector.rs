@@ -15,6 +15,7 @@ mod definitions;
 mod main_watch;
 mod order;
 mod releases;
+mod stuck;
 mod timeouts;
 
 use std::collections::BTreeMap;
@@ -36,6 +37,7 @@ use self::continuity::Continuity;
 use self::definitions::{KnownDefinition, check_spec};
 use self::main_watch::AfterWatch;
 use self::order::OrderBackoff;
+use self::stuck::StuckWatches;
 pub(crate) use self::timeouts::ReflectorTimeouts;
 use super::connection::{FeedConnection, ListSummary};
 use super::error::{ReadError, ResourceStatus, with_timeout};
@@ -71,9 +73,10 @@ pub(crate) struct Reflector {
     failed_list_duration: Duration,
     unreadable_lists: Backoff,
     order_backoff: OrderBackoff,
+    stuck: StuckWatches,
     /// The revision of the last list of this history, or zero.
     listed_at: ResourceVersion,
-    /// Whether the next list has more reasons than a 410: an event that weir cannot read, or another release's defaults.
+    /// Whether the next list has more reasons than a 410: an event that weir cannot get past, or another release's defaults.
     is_relist_unusual: bool,
     /// The lowest revision below which a 410 has shown an instance to refuse watches, since the feed last advanced.
     expired_below: Option<ResourceVersion>,
@@ -124,6 +127,7 @@ impl Reflector {
             failed_list_duration: Duration::ZERO,
             unreadable_lists: Backoff::new(MIN_UNREADABLE_BACKOFF, MAX_UNREADABLE_BACKOFF),
             order_backoff: OrderBackoff::new(),
+            stuck: StuckWatches::default(),
             listed_at: ResourceVersion::ZERO,
             is_relist_unusual: false,
             expired_below: None,
@@ -150,6 +154,7 @@ impl Reflector {
             biased;
             () = feed.run_ring_clock() => {}
             () = idle::probe_while_idle(&feed, idle_interval) => {}
+            () = Box::pin(feed.run_witness_checks(&spec)) => {}
             () = feed.run_pending_comparisons() => {}
             () = Box::pin(restarts::catch_up_during_restarts(&feed, &spec, &upstream)) => {}
             () = read => {}
@@ -319,7 +324,8 @@ impl Reflector {
             side_requests.context.definition = self.known_definition();
             match step {
                 FeedStep::List { .. } => {
-                    if self.plan.retry_behind_balancer(self.started.elapsed()) {
+                    // Another apiserver may have a longer log, but has the same events.
+                    if !self.is_relist_unusual && self.plan.retry_behind_balancer(self.started.elapsed()) {
                         return Ok(());
                     }
                     side_requests.clear();
@@ -367,6 +373,7 @@ impl Reflector {
         self.listed_at = ResourceVersion::ZERO;
         self.expired_below = None;
         self.evidence.clear();
+        self.feed.witnesses.clear();
         self.continuity = Continuity::default();
     }
 
@@ -421,6 +428,7 @@ impl Reflector {
         self.is_relist_unusual = false;
         self.expired_below = None;
         self.unreadable_lists.reset();
+        self.feed.witnesses.on_listed(&listed);
         self.evidence.merge(listed);
         self.feed.consistency().on_listed(at);
         info!(resource = %self.spec.id.resource, instance = instance.0, %at, objects, "listed");

@@ -198,7 +198,7 @@ impl RequestError {
     }
 
     /// The HTTP status code, if upstream returned an error status.
-    pub(crate) fn code(&self) -> Option<u16> {
+    pub fn code(&self) -> Option<u16> {
         match self {
             Self::Refused { code, .. } => Some(*code),
             Self::Send { .. } | Self::Body { .. } | Self::Json { .. } => None,

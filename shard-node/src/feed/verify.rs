@@ -12,13 +12,10 @@ use tracing::warn;
 use weir_core::message::{Change, ChangeKind};
 use weir_core::mirror::MirrorSpec;
 use weir_core::statement::Event;
-use weir_core::{Object, ObjectKey, RequestTarget, ResourceVersion};
+use weir_core::{Object, ObjectKey, RequestTarget, ResourceVersion, UNUSED_NAME};
 use weir_upstream::{Connection, Purpose};
 
 use super::request::{self, RequestError};
-
-/// A name and namespace that no object should have. One that did would only make the request more expensive.
-pub(super) const UNUSED_NAME: &str = "weir-asks-for-nobody";
 
 /// How long to wait before reading a revision again that was too low. kine (k3s with several servers) can
 /// report a revision that lags behind one that a watch has delivered.
@@ -33,7 +30,7 @@ pub(crate) struct HistoryEvidence {
 
 /// The newest change that was read.
 #[derive(Clone, Debug)]
-struct NewestChange {
+pub(super) struct NewestChange {
     rv: ResourceVersion,
     kind: ChangeKind,
     key: ObjectKey,
@@ -103,9 +100,12 @@ impl HistoryEvidence {
 
     fn record(&mut self, rv: ResourceVersion, kind: ChangeKind, object: &Object) {
         if self.newest.as_ref().is_none_or(|newest| newest.rv <= rv) {
-            self.newest =
-                Some(NewestChange { rv, kind, key: object.key().clone(), uid: object.uid().to_owned() });
+            self.newest = Some(NewestChange::new(rv, kind, object));
         }
+    }
+
+    pub(super) fn newest(&self) -> Option<&NewestChange> {
+        self.newest.as_ref()
     }
 
     /// Verifies upstream's history on a new connection.
@@ -151,22 +151,45 @@ impl HistoryEvidence {
         frontier: ResourceVersion,
     ) -> Result<bool, RequestError> {
         let Some(newest) = &self.newest else { return Ok(false) };
-        let namespace = spec.is_namespaced.then(|| newest.key.namespace());
+        match newest.differs_at(connection, spec, frontier).await {
+            Err(error) if matches!(error.code(), Some(410 | 504)) => Ok(false),
+            differs => differs,
+        }
+    }
+}
+
+impl NewestChange {
+    pub(super) fn new(rv: ResourceVersion, kind: ChangeKind, object: &Object) -> Self {
+        Self { rv, kind, key: object.key().clone(), uid: object.uid().to_owned() }
+    }
+
+    /// Whether upstream lacks this change at its own revision.
+    pub(super) async fn is_missing(
+        &self,
+        connection: &Connection,
+        spec: &MirrorSpec,
+    ) -> Result<bool, RequestError> {
+        self.differs_at(connection, spec, self.rv).await
+    }
+
+    /// Whether the object at `revision` is not what this change has left.
+    async fn differs_at(
+        &self,
+        connection: &Connection,
+        spec: &MirrorSpec,
+        revision: ResourceVersion,
+    ) -> Result<bool, RequestError> {
+        let namespace = spec.is_namespaced.then(|| self.key.namespace());
         let path = RequestTarget::collection(&spec.id.resource, namespace)
-            .with_name_selector(newest.key.name())
-            .with_exact_revision(frontier)
+            .with_name_selector(self.key.name())
+            .with_exact_revision(revision)
             .to_string();
-        let response: ListResponse = match request::get_json_for(Purpose::Check, connection, &path).await {
-            Ok(response) => response,
-            Err(error) if matches!(error.code(), Some(410 | 504)) => return Ok(false),
-            Err(error) => return Err(error),
-        };
+        let response: ListResponse = request::get_json_for(Purpose::Check, connection, &path).await?;
         let found = response.items.unwrap_or_default().pop().map(|item| item.metadata);
-        Ok(match newest.kind {
-            ChangeKind::Put => found.is_none_or(|found| {
-                found.uid != newest.uid || found.resource_version != newest.rv.to_string()
-            }),
-            ChangeKind::Delete => found.is_some_and(|found| found.uid == newest.uid),
+        Ok(match self.kind {
+            ChangeKind::Put => found
+                .is_none_or(|found| found.uid != self.uid || found.resource_version != self.rv.to_string()),
+            ChangeKind::Delete => found.is_some_and(|found| found.uid == self.uid),
         })
     }
 }

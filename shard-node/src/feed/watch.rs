@@ -9,13 +9,14 @@ use std::time::Duration;
 
 use futures_util::future::OptionFuture;
 use http_body_util::BodyExt;
+use tokio::time::Instant;
 use weir_core::message::{Change, ChangeKind};
 use weir_core::mirror::{BookmarkTemplate, MirrorSpec};
 use weir_core::object::ObjectError;
 use weir_core::object::watch_frame::WatchFrameError;
 use weir_core::object::watch_line::{WatchKind, WatchLineError};
 use weir_core::statement::{Event, MalformedStatement, SourceId, Statement};
-use weir_core::{Object, RequestTarget, ResourceVersion, Status, table};
+use weir_core::{Object, RequestTarget, ResourceVersion, Status, UNUSED_NAME, table};
 use weir_proto::limits::MAX_OBJECT_BYTES;
 use weir_upstream::{Connection, Purpose, WatchBody};
 
@@ -23,7 +24,6 @@ use self::decode::{EventBuffer, UnreadableEvent};
 use self::expiry::Expiry;
 use super::request::{self, RequestError};
 use super::ring::statement_of;
-use super::verify::UNUSED_NAME;
 
 /// The largest accepted event: the largest object plus its envelope.
 const MAX_EVENT_BYTES: usize = MAX_OBJECT_BYTES + (64 << 10);
@@ -77,6 +77,8 @@ pub(crate) struct FeedWatch {
     spec: Arc<MirrorSpec>,
     source: SourceId,
     position: ResourceVersion,
+    /// An end before this time is not that of the watch's timeout.
+    pub(super) regular_end: Instant,
     buffer: EventBuffer,
     /// Only for Events. Any other kind has one event in a revision.
     expiry: Option<Expiry>,
@@ -94,6 +96,8 @@ impl FeedWatch {
             .with_param("resourceVersion", after)
             .with_param("timeoutSeconds", timeout_seconds)
             .to_string();
+        // Upstream's clock may be a little faster.
+        let regular_end = Instant::now() + Duration::from_secs(timeout_seconds.saturating_sub(1).into());
         let response = request::get_for(Purpose::Watch, connection, &path, &spec.id.accept_watch()).await?;
         // Not the id of an HTTP/1.1 socket: a proof has to recognize the events of its own catch-up watch.
         let source = connection.id();
@@ -103,9 +107,45 @@ impl FeedWatch {
             spec: spec.clone(),
             source,
             position: after,
+            regular_end,
             buffer: EventBuffer::new(spec.id.representation.format()),
             expiry: deletions_share_revision.then(|| Expiry::new(connection.clone(), spec.clone())),
         })
+    }
+
+    /// Prepares a long watch for a compaction; see [`Expiry::count_at_start`].
+    pub(super) fn with_first_count(mut self) -> Self {
+        if let Some(expiry) = &mut self.expiry {
+            expiry.count_at_start(self.position);
+        }
+        self
+    }
+
+    /// Makes this the watch of another connection, since its own takes no more requests.
+    pub(super) fn move_requests_to(&mut self, connection: &Arc<Connection>) {
+        self.source = connection.id();
+        if let Some(expiry) = &mut self.expiry {
+            expiry.move_to(connection.clone());
+        }
+    }
+
+    /// Records that a read waits for this revision.
+    pub(super) fn on_awaited(&mut self, revision: ResourceVersion) {
+        if let Some(expiry) = &mut self.expiry {
+            expiry.on_awaited(revision);
+        }
+    }
+
+    /// The revision up to which the statements have been returned.
+    pub(super) fn position(&self) -> ResourceVersion {
+        self.position
+    }
+
+    /// Resolves when the watch ends or fails. The events stay for [`Self::next`]. Cancel safe.
+    pub(super) async fn buffer_to_end(&mut self) {
+        while let Ok(Some(data)) = self.body.next().await {
+            self.buffer.push(&data);
+        }
     }
 
     /// The next statement; `None` at the end of the watch. Cancel safe.
@@ -145,8 +185,10 @@ impl FeedWatch {
         let Some(events) = self.buffer.take() else { return Ok(None) };
         let mut changes = Vec::new();
         let mut bookmark = None;
+        let mut added = 0;
         for event in events.iter() {
             let (kind, object) = event?;
+            added += usize::from(kind == WatchKind::Added);
             let change = match kind {
                 WatchKind::Added | WatchKind::Modified => self.change(object, ChangeKind::Put)?,
                 WatchKind::Deleted => self.change(object, ChangeKind::Delete)?,
@@ -164,7 +206,7 @@ impl FeedWatch {
             changes.push(change);
         }
         if let Some(expiry) = &mut self.expiry {
-            changes = expiry.push(changes);
+            changes = expiry.push(changes, added);
             // A revision travels in one message between processes.
             if expiry.bytes() > MAX_OBJECT_BYTES {
                 return Err(WatchError::LongEvent);
@@ -206,6 +248,16 @@ impl WatchError {
                 | Self::LongEvent
                 | Self::Object(_)
         )
+    }
+
+    /// Whether every watch from the same position may fail like this one, as opposed to an overload or a broken connection.
+    pub(super) fn may_be_permanent(&self) -> bool {
+        match self {
+            Self::Ended { code, .. } => *code == 500,
+            Self::Request(error) => error.code() == Some(500),
+            Self::Line(_) | Self::Frame(_) | Self::Unreadable(_) => !self.requires_relist(),
+            Self::Body(_) | Self::LongEvent | Self::Object(_) | Self::Order(_) | Self::Failing => false,
+        }
     }
 
     /// The delay that upstream requested before a retry.

@@ -58,7 +58,7 @@ impl PageBytes {
         while self.listed_bytes.load(Ordering::Relaxed) < ESTIMATED_BYTES {
             LIST_GROWTH.notified().await;
         }
-        match count(connection, spec, None).await {
+        match count(connection, &spec.id.resource, None).await {
             Ok(Some(objects)) => self.collection_objects.store(objects, Ordering::Relaxed),
             Ok(None) => {}
             Err(error) => {

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
-use weir_core::SourceId;
+use weir_core::{ResourceVersion, SourceId};
 use weir_upstream::Connection;
 
 use crate::feed::error::ReadError;
@@ -37,7 +37,8 @@ pub(super) enum Contact {
 }
 
 struct Handover {
-    watch: FeedWatch,
+    /// `None` once it was found open, and has become the new connection's watch.
+    watch: Option<FeedWatch>,
     late_list: Option<LateList>,
     expires: Instant,
 }
@@ -50,7 +51,8 @@ impl Continuity {
 
     /// Keeps the streams of a connection that takes no more requests.
     pub(super) fn hand_over(&mut self, watch: FeedWatch, late_list: Option<LateList>) {
-        self.previous = Some(Handover { watch, late_list, expires: Instant::now() + MAX_HANDOVER });
+        self.previous =
+            Some(Handover { watch: Some(watch), late_list, expires: Instant::now() + MAX_HANDOVER });
     }
 
     /// Whether a list for late subscribers waits for the next connection.
@@ -65,20 +67,35 @@ impl Continuity {
         self.previous.take_if(|previous| is_unreachable || previous.expires <= Instant::now());
     }
 
+    /// Takes the old connection's watch, if it is still open and has all events after `position` yet to deliver.
+    pub(super) async fn take_open_watch(&mut self, position: ResourceVersion) -> Option<FeedWatch> {
+        let previous = self.previous.as_mut().filter(|previous| Instant::now() < previous.expires)?;
+        let watch = previous.watch.as_mut().filter(|watch| watch.position() <= position)?;
+        if is_open(watch).await {
+            return previous.watch.take();
+        }
+        self.previous = None;
+        None
+    }
+
     /// A watch was opened on this connection.
     pub(super) async fn on_watch_opened(&mut self, connection: &Connection) -> Contact {
         if self.current.replace(connection.id()) == Some(connection.id()) {
             return Contact::SameConnection;
         }
         let previous = self.previous.take().filter(|previous| Instant::now() < previous.expires);
-        let Some(Handover { mut watch, late_list, .. }) = previous else { return Contact::Broken };
-        // The new watch repeats these events.
-        let ended = async { while let Ok(Some(_)) = watch.next().await {} };
-        match timeout(DRAIN_TIMEOUT, ended).await {
-            Ok(()) => Contact::Broken,
-            Err(_) => Contact::HandedOver(late_list),
+        let Some(Handover { watch, late_list, .. }) = previous else { return Contact::Broken };
+        if let Some(mut watch) = watch
+            && !is_open(&mut watch).await
+        {
+            return Contact::Broken;
         }
+        Contact::HandedOver(late_list)
     }
+}
+
+async fn is_open(watch: &mut FeedWatch) -> bool {
+    timeout(DRAIN_TIMEOUT, watch.buffer_to_end()).await.is_err()
 }
 
 impl std::fmt::Debug for Continuity {

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use futures_util::future::OptionFuture;
 use tokio::time::{Instant, sleep_until};
@@ -15,6 +14,7 @@ use weir_upstream::{Connection, Silence};
 use super::Reflector;
 use super::continuity::Contact;
 use super::order::DeliveredEvents;
+use super::stuck::StuckWatches;
 use crate::feed::definition::ConfirmedWatch;
 use crate::feed::error::{ReadError, with_timeout};
 use crate::feed::plan::InstanceIndex;
@@ -35,8 +35,6 @@ pub(super) enum AfterWatch {
 struct MainWatch {
     stream: ConfirmedWatch,
     instance: InstanceIndex,
-    /// An end before this time is not that of the watch's timeout.
-    regular_end: Instant,
     silence: Silence,
     delivered: DeliveredEvents,
 }
@@ -50,11 +48,7 @@ impl Reflector {
         after: ResourceVersion,
     ) -> Result<AfterWatch, ReadError> {
         let spec = self.spec.clone();
-        let seconds = self.timeouts.watch_seconds(spec.form, self.has_watch_cache);
-        // Upstream's clock may be a little faster.
-        let regular_end = Instant::now() + Duration::from_secs(seconds.saturating_sub(1).into());
-        let opening = FeedWatch::open(connection, &spec, after, seconds);
-        let main = match with_timeout(self.timeouts.response, opening).await? {
+        let main = match self.open_or_keep_watch(connection, after).await? {
             Ok(watch) => watch,
             Err(error) => return self.on_watch_error(instance, after, error),
         };
@@ -66,9 +60,26 @@ impl Reflector {
         let stream = stream.watching(connection, &spec, self.known_definition());
         let _open = open.with_held_events(stream.held_since.clone());
         let silence = Silence::after(after);
-        let main =
-            MainWatch { stream, instance, regular_end, silence, delivered: DeliveredEvents::after(after) };
+        let main = MainWatch { stream, instance, silence, delivered: DeliveredEvents::after(after) };
         self.follow(main, side_requests, connection).await
+    }
+
+    /// Without a watch cache, etcd may have compacted the position of a quiet feed, and then no new watch could start there. So
+    /// such a feed keeps the watch of a connection that takes no more requests.
+    async fn open_or_keep_watch(
+        &mut self,
+        connection: &Arc<Connection>,
+        after: ResourceVersion,
+    ) -> Result<Result<FeedWatch, WatchError>, ReadError> {
+        if !self.has_watch_cache
+            && let Some(mut watch) = self.continuity.take_open_watch(after).await
+        {
+            watch.move_requests_to(connection);
+            return Ok(Ok(watch));
+        }
+        let seconds = self.timeouts.watch_seconds(self.spec.form, self.has_watch_cache);
+        let opening = FeedWatch::open(connection, &self.spec, after, seconds);
+        Ok(with_timeout(self.timeouts.response, opening).await?.map(FeedWatch::with_first_count))
     }
 
     async fn follow(
@@ -110,6 +121,7 @@ impl Reflector {
                 response = self.prober.next(connection, &spec, frontier) => match response {
                     Ok(response) => {
                         main.silence.on_probe(response.revision.unwrap_or_default(), Instant::now());
+                        main.stream.inner.on_awaited(response.revision.unwrap_or_default());
                         side_requests.on_probe_response(&response);
                     }
                     Err(error) => break ReadError::from(error),
@@ -162,7 +174,7 @@ impl Reflector {
         if main.stream.inner.is_overdue() {
             return self.on_silence();
         }
-        if Instant::now() < main.regular_end {
+        if Instant::now() < main.stream.inner.regular_end {
             self.on_early_end(side_requests);
         }
         AfterWatch::Continue
@@ -220,6 +232,7 @@ impl Reflector {
         self.feed.statements.fetch_add(1, Ordering::Relaxed);
         if let Some(newest) = statement.events().last() {
             self.evidence.on_change(newest);
+            self.feed.witnesses.on_changes(&self.spec, statement.events());
             self.feed.event_batches.fetch_add(1, Ordering::Relaxed);
         }
         let to = statement.to();
@@ -230,9 +243,17 @@ impl Reflector {
         self.plan.on_progress(main.instance, to);
         // The watch has advanced, so an earlier error no longer calls for a list.
         self.is_relist_unusual = false;
+        self.stuck = StuckWatches::default();
         self.expired_below = None;
         self.withdraw_expiry();
         Ok(())
+    }
+
+    fn give_up_position(&mut self, position: ResourceVersion, error: &(dyn std::error::Error + 'static)) {
+        warn!(resource = %self.spec.id.resource, %position, error, "no watch gets past this revision; listing again");
+        self.is_relist_unusual = true;
+        self.on_lost_watch();
+        self.plan.on_stuck();
     }
 
     pub(super) fn on_watch_error(
@@ -241,6 +262,10 @@ impl Reflector {
         after: ResourceVersion,
         error: WatchError,
     ) -> Result<AfterWatch, ReadError> {
+        if error.may_be_permanent() && self.stuck.on_failure(after) {
+            self.give_up_position(after, &error);
+            return Ok(AfterWatch::Continue);
+        }
         if !error.is_expired() && !error.requires_relist() {
             return Err(error.into());
         }

@@ -6,14 +6,18 @@
 //!
 //! A later event shows that R is complete. A pause shows nothing, so after one the feed counts the Events before and
 //! at R, which differ by R's deletions.
+//!
+//! An operator who deletes Events to shrink etcd compacts it next. The Events before R then follow from a count at the watch's
+//! start and from its events since. If R is compacted too, a count of the present stands for it.
 
 use std::future::pending;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 use weir_core::ResourceVersion;
 use weir_core::message::{Change, ChangeKind};
 use weir_core::mirror::MirrorSpec;
@@ -23,8 +27,9 @@ use weir_upstream::Connection;
 use crate::feed::count::count;
 use crate::feed::request::RequestError;
 
-/// The wait for a later event, which saves the count. Consistent reads wait meanwhile.
-const PAUSE: Duration = Duration::from_millis(200);
+/// The wait for a later event, which saves the counts, unless a read waits. kine expires each Event in a revision of its own,
+/// and counts with a query of all Events.
+const PAUSE: Duration = Duration::from_secs(2);
 
 /// The deletions at the end of a watch of Events.
 pub(super) struct Expiry {
@@ -34,29 +39,69 @@ pub(super) struct Expiry {
     held: Vec<Change>,
     /// How many that revision has.
     expected: Expected,
+    /// The revision of the latest probe, for which a read may wait.
+    awaited: ResourceVersion,
+    first_count: Option<BoxFuture<'static, Option<usize>>>,
+    /// The number of Events at the watch's start, if it is known.
+    at_start: Option<usize>,
+    added: usize,
+    /// Without those in `held`.
+    deleted: usize,
 }
 
 enum Expected {
-    Nothing,
-    Counting(BoxFuture<'static, Result<usize, RequestError>>),
-    Counted(usize),
+    /// No revision is open, or only a later event can complete it.
+    Unknown,
+    PausedUntil(Instant),
+    Counting(BoxFuture<'static, Result<Self, RequestError>>),
+    /// The numbers of deletions that complete the revision.
+    Counted(RangeInclusive<usize>),
 }
 
 impl Expiry {
     pub(super) fn new(connection: Arc<Connection>, spec: Arc<MirrorSpec>) -> Self {
-        Self { connection, spec, held: Vec::new(), expected: Expected::Nothing }
+        Self {
+            connection,
+            spec,
+            held: Vec::new(),
+            expected: Expected::Unknown,
+            awaited: ResourceVersion::ZERO,
+            first_count: None,
+            at_start: None,
+            added: 0,
+            deleted: 0,
+        }
     }
 
-    /// Takes the watch's next changes, and returns those whose revisions are complete.
-    pub(super) fn push(&mut self, changes: Vec<Change>) -> Vec<Change> {
+    /// Counts the Events at the revision from which the watch starts. If that fails, a revision that is compacted at once
+    /// waits for a later event.
+    pub(super) fn count_at_start(&mut self, start: ResourceVersion) {
+        let connection = self.connection.clone();
+        let spec = self.spec.clone();
+        self.first_count =
+            Some(async move { count(&connection, &spec.id.resource, Some(start)).await.ok()? }.boxed());
+    }
+
+    /// Sends later counts on another connection, and repeats one that is under way or has failed.
+    pub(super) fn move_to(&mut self, connection: Arc<Connection>) {
+        self.connection = connection;
+        self.pause();
+    }
+
+    pub(super) fn on_awaited(&mut self, revision: ResourceVersion) {
+        self.awaited = self.awaited.max(revision);
+    }
+
+    /// Takes the watch's next changes, of which so many are creations, and returns those whose revisions are complete.
+    pub(super) fn push(&mut self, changes: Vec<Change>, added: usize) -> Vec<Change> {
         let before = self.revision();
+        self.added += added;
         self.held.extend(changes);
         let open = self.held.last().filter(|last| last.kind == ChangeKind::Delete).map(|last| last.rv);
         let of_open = self.held.iter().rev().take_while(|change| Some(change.rv) == open).count();
-        let complete = self.held.drain(..self.held.len() - of_open).collect();
+        let complete = self.release(self.held.len() - of_open);
         if open != before {
-            let count = |at| count_deletions(self.connection.clone(), self.spec.clone(), at).boxed();
-            self.expected = open.map_or(Expected::Nothing, |at| Expected::Counting(count(at)));
+            self.pause();
         }
         complete
     }
@@ -73,16 +118,40 @@ impl Expiry {
 
     /// Returns the held deletions once the count shows that none is missing. Cancel safe.
     pub(super) async fn completed(&mut self) -> Result<Vec<Change>, RequestError> {
+        if let Some(counting) = &mut self.first_count {
+            self.at_start = counting.await;
+            self.first_count = None;
+        }
+        let Some(open) = self.revision() else { return pending().await };
+        if let Expected::PausedUntil(end) = self.expected {
+            if self.awaited < open {
+                sleep_until(end).await;
+            }
+            let before = self.at_start.and_then(|at_start| (at_start + self.added).checked_sub(self.deleted));
+            let counting = count_with_retries(self.connection.clone(), self.spec.clone(), open, before);
+            self.expected = Expected::Counting(counting.boxed());
+        }
         if let Expected::Counting(counting) = &mut self.expected {
             let counted = counting.await;
-            self.expected = Expected::Nothing;
-            self.expected = Expected::Counted(counted?);
+            self.expected = Expected::Unknown;
+            self.expected = counted?;
         }
-        if !matches!(self.expected, Expected::Counted(deletions) if self.held.len() >= deletions) {
+        if !matches!(&self.expected, Expected::Counted(deletions) if deletions.contains(&self.held.len())) {
             return pending().await;
         }
-        self.expected = Expected::Nothing;
-        Ok(std::mem::take(&mut self.held))
+        self.expected = Expected::Unknown;
+        Ok(self.release(self.held.len()))
+    }
+
+    fn pause(&mut self) {
+        self.expected =
+            self.revision().map_or(Expected::Unknown, |_| Expected::PausedUntil(Instant::now() + PAUSE));
+    }
+
+    fn release(&mut self, count: usize) -> Vec<Change> {
+        let released: Vec<Change> = self.held.drain(..count).collect();
+        self.deleted += released.iter().filter(|change| change.kind == ChangeKind::Delete).count();
+        released
     }
 }
 
@@ -92,23 +161,41 @@ impl std::fmt::Debug for Expiry {
     }
 }
 
-/// Counts the deletions of a revision. Retries while upstream is overloaded, and never resolves if it does not count.
-async fn count_deletions(
+/// Like [`count_deletions`], but retries while upstream is overloaded.
+async fn count_with_retries(
     connection: Arc<Connection>,
     spec: Arc<MirrorSpec>,
     at: ResourceVersion,
-) -> Result<usize, RequestError> {
-    sleep(PAUSE).await;
+    known_before: Option<usize>,
+) -> Result<Expected, RequestError> {
     let mut backoff = Backoff::cheap();
     loop {
-        let count = |at| count(&connection, &spec, Some(at));
-        match tokio::try_join!(count(at.previous()), count(at)) {
-            Ok((Some(before), Some(after))) => return Ok(before.saturating_sub(after)),
-            Ok(_) => return pending().await,
+        match count_deletions(&connection, &spec, at, known_before).await {
             Err(error) if matches!(error.code(), Some(429 | 500..)) => {
                 sleep(backoff.next_delay().max(error.retry_after())).await;
             }
-            Err(error) => return Err(error),
+            counted => return counted,
         }
+    }
+}
+
+/// Counts the deletions of a revision. `known_before` is the number of Events before it, by the watch's own events.
+async fn count_deletions(
+    connection: &Connection,
+    spec: &MirrorSpec,
+    at: ResourceVersion,
+    known_before: Option<usize>,
+) -> Result<Expected, RequestError> {
+    let count = |at| count(connection, &spec.id.resource, at);
+    match tokio::try_join!(count(Some(at.previous())), count(Some(at))) {
+        Ok((Some(before), Some(after))) => Ok(Expected::Counted(before.saturating_sub(after)..=usize::MAX)),
+        Ok(_) => Ok(Expected::Unknown),
+        Err(error) if error.code() == Some(410) => {
+            // If an Event has changed since, this number is wrong, but that change completes the revision.
+            let now = count(None).await?;
+            let deletions = known_before.zip(now).and_then(|(before, now)| before.checked_sub(now));
+            Ok(deletions.map_or(Expected::Unknown, |deletions| Expected::Counted(deletions..=deletions)))
+        }
+        Err(error) => Err(error),
     }
 }
