@@ -34,6 +34,7 @@ use weir_core::options::Freshness;
 use weir_core::{ResourceVersion, Slot, Status};
 
 use self::comparison::is_comparable;
+use self::driver::AwaitedComparison;
 use crate::mirror::Mirror;
 use crate::mirror::epoch::{Epoch, Match};
 use crate::mirror::feed::Probe;
@@ -145,10 +146,11 @@ async fn prove_consistent(
     scope: &Scope,
     fallback: ProofFallback,
 ) -> Result<Fresh, NotFresh> {
+    let awaited = AwaitedComparison::default();
     let proved = tokio::select! {
         biased;
-        proved = driver::prove(mirror, epoch, Some(scope), None) => proved,
-        () = proof_timeout(mirror, scope, fallback) => None,
+        proved = driver::prove(mirror, epoch, Some(scope), None, &awaited) => proved,
+        () = awaited.extend(proof_timeout(mirror, scope, fallback), mirror.proofs().timeout()) => None,
     };
     proved.ok_or_else(|| match fallback {
         ProofFallback::Upstream | ProofFallback::UpstreamIfSmall => NotFresh::Pass(Pass::Freshness),
@@ -186,9 +188,13 @@ async fn prove_revision(
     scope: Option<&Scope>,
     wanted: ResourceVersion,
 ) -> Result<Fresh, NotFresh> {
-    if let Ok(fresh) = timeout(REVISION_TIMEOUT, driver::prove(mirror, epoch, scope, Some(wanted))).await {
-        return fresh
-            .ok_or_else(|| epoch.shards.window().map_or(LOADING, |_| NotFresh::Pass(Pass::Freshness)));
+    let awaited = AwaitedComparison::default();
+    tokio::select! {
+        biased;
+        fresh = driver::prove(mirror, epoch, scope, Some(wanted), &awaited) => {
+            return fresh.ok_or_else(|| epoch.shards.window().map_or(LOADING, |_| NotFresh::Pass(Pass::Freshness)));
+        }
+        () = awaited.extend(sleep(REVISION_TIMEOUT), REVISION_TIMEOUT) => {}
     }
     let current = epoch.shards.window().ok_or(LOADING)?.frontier;
     if epoch.highest_proved() >= wanted {

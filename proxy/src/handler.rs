@@ -13,6 +13,7 @@ mod audits;
 mod buffers;
 mod consistent_get;
 mod delegate;
+mod event_demand;
 mod fallback;
 pub(crate) mod get;
 mod handover;
@@ -43,6 +44,7 @@ use weir_core::Status;
 use weir_daemon::memory_pressure::MemoryPressure;
 use weir_upstream::{SelectorIgnored, Upstream};
 
+use self::event_demand::EventDemand;
 use self::options::{ProxyOptions, ProxyParts};
 use self::outcome::{Delegation, Outcome};
 use self::read::MirrorRead;
@@ -69,6 +71,7 @@ pub struct Proxy {
     authorizer: Authorizer,
     passthrough: Passthrough,
     flow_control: FlowControl,
+    event_demand: EventDemand,
     drain: Drain,
     audit: Audit,
     observer: Observer,
@@ -100,6 +103,7 @@ impl Proxy {
                 options.fallback_watches,
                 options.direct_reads,
             ),
+            event_demand: EventDemand::default(),
             audit: parts.audit,
             observer: parts.observer,
             resource_names: parts.resource_names,

@@ -7,6 +7,7 @@
 pub(crate) mod compaction;
 pub(crate) mod consistency;
 pub(crate) mod epoch;
+mod event_scopes;
 mod families;
 pub(crate) mod feed;
 mod lifecycle;
@@ -23,9 +24,11 @@ pub(crate) mod segment_cache;
 mod startup;
 pub(crate) mod status;
 mod totals;
+pub(crate) mod upstream_count;
 mod watchdog;
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
@@ -230,6 +233,11 @@ impl Mirror {
         }
     }
 
+    /// Whether the mirror has advanced within this time.
+    pub(crate) fn has_advanced_within(&self, period: Duration) -> bool {
+        Instant::now().checked_sub(period).is_none_or(|since| self.fanout.has_advanced_since(since))
+    }
+
     /// Reports a mismatch with upstream to the consistency check. The mirror may merely be behind.
     pub(crate) fn report_mismatch(&self, sample: UpstreamSample) {
         self.mismatch.send_replace(Some(sample));
@@ -237,7 +245,14 @@ impl Mirror {
 
     /// Whether a watch may resume from `after`. False if the revision may predate a recent restore or rebuild.
     pub fn may_resume(&self, after: ResourceVersion) -> bool {
-        !self.is_wrong() && self.fanout.may_resume(after)
+        // A wiped etcd for Events starts again at revision 1, so every new list is below the old revisions. Open watches have
+        // had their 410. One that resumes from an old revision that the new etcd has reached fares as it does directly.
+        let is_in_new_etcd = || {
+            let regressed_from = self.fanout.restored().borrow().up_to;
+            self.window().is_some_and(|window| (window.floor..regressed_from).contains(&after))
+        };
+        !self.is_wrong()
+            && (self.fanout.may_resume(after) || (self.kind_facts().has_optional_mirror && is_in_new_etcd()))
     }
 
     fn set_wrong_history(&self, history: Option<History>) {

@@ -25,6 +25,7 @@ pub(super) struct Event {
     pub(super) user: String,
     /// The user's `extra` as JSON, which names the credential and its pod.
     pub(super) user_extra: String,
+    pub(super) user_agent: String,
     pub(super) source_ips: Vec<String>,
     pub(super) is_impersonated: bool,
     pub(super) code: u16,

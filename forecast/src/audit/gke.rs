@@ -15,6 +15,7 @@ pub(super) struct Payload {
     /// Such as `core/v1/namespaces/shop/pods`.
     resource_name: String,
     authentication_info: Value,
+    request_metadata: Value,
     status: Value,
 }
 
@@ -49,6 +50,10 @@ impl Payload {
             stage: if operation.first && !operation.last { "ResponseStarted" } else { "ResponseComplete" }
                 .to_owned(),
             user: self.authentication_info["principalEmail"].as_str().unwrap_or_default().to_owned(),
+            user_agent: self.request_metadata["callerSuppliedUserAgent"]
+                .as_str()
+                .unwrap_or_default()
+                .to_owned(),
             // The codes are those of gRPC.
             code: match self.status["code"].as_u64() {
                 Some(5) => 404,

@@ -36,6 +36,8 @@ enum Key {
     User,
     #[serde(rename = "sourceIPs", alias = "SourceIps")]
     SourceIps,
+    #[serde(alias = "UserAgent")]
+    UserAgent,
     ImpersonatedUser,
     #[serde(alias = "ResponseStatus")]
     ResponseStatus,
@@ -206,6 +208,7 @@ impl<'de> Visitor<'de> for Walk<'_> {
                     event.user_extra = extra.map(|extra| extra.get().to_owned()).unwrap_or_default();
                 }
                 Key::SourceIps => event.source_ips = field(&mut map)?,
+                Key::UserAgent => event.user_agent = field(&mut map)?,
                 Key::ImpersonatedUser => event.is_impersonated = map.next_value::<Option<User>>()?.is_some(),
                 Key::ResponseStatus => event.code = field::<Status, _>(&mut map)?.code,
                 Key::ProtoPayload => payload = field(&mut map)?,

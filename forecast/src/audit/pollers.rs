@@ -7,7 +7,7 @@
 //!
 //! * A namespace's size follows from the rate at which its Events are created. If the log has no such creation in any
 //!   namespace, all are taken to be large.
-//! * A wait for a proof lasts until the next write of an Event, and at most [`NEXT_EVENT_WAIT`].
+//! * A wait for a proof lasts until the next write of an Event, and at most [`next_event_wait`].
 //! * A client whose list has ended before its next one is taken to send one after another, so they share no wait.
 //!   If the log lacks that end, as GKE's does, only lists of the same instant are known to overlap.
 
@@ -17,7 +17,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 use weir_core::fnv1a64;
 use weir_core::options::{Freshness, ListAt, ListScope};
-use weir_reads::rules::{Fleets, MAX_DIRECT_OBJECTS, NEXT_EVENT_WAIT, Pollers, Reader};
+use weir_reads::rules::{
+    EVENTS_OF_MAX_INTERVAL, EventRead, Fleets, PollerRead, Pollers, RECENT_EVENT, Reader, Scan,
+    next_event_wait,
+};
 
 use super::event::Event;
 use super::timeline::{Timeline, dedup_watches, parse_time};
@@ -33,6 +36,7 @@ pub(super) struct EventList {
     /// The namespace of a list of all namespaces is the empty one.
     namespace: u64,
     kind: ListKind,
+    scan: Scan,
     /// Equal for the two stages of a watch. `None` for a list.
     watch: Option<u64>,
     /// The end of a list, or the start of a watch's response.
@@ -41,16 +45,14 @@ pub(super) struct EventList {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ListKind {
-    /// A consistent list, which reads its whole namespace from etcd.
     Consistent,
-    /// A consistent list of one Event.
-    ByName,
     NotOlderThan,
 }
 
 /// A list's wait for a proof.
 struct Wait<'a> {
     list: &'a EventList,
+    read: PollerRead,
     started: Instant,
     length: Duration,
 }
@@ -76,7 +78,6 @@ impl EventList {
             None => options.list_intent(scope).ok()?,
         };
         let kind = match intent.at {
-            ListAt::Latest(Freshness::Consistent) if is_by_name => ListKind::ByName,
             ListAt::Latest(Freshness::Consistent) => ListKind::Consistent,
             ListAt::Latest(Freshness::NotOlderThan(_)) => ListKind::NotOlderThan,
             ListAt::Latest(Freshness::Any) | ListAt::Exact(_) | ListAt::Stored(_) | ListAt::Continue(_) => {
@@ -86,7 +87,7 @@ impl EventList {
         let namespace = fnv1a64(read.info.namespace.as_bytes());
         let is_end_of_watch = watch.is_some() && event.stage != "ResponseStarted";
         let answered = parse_time(&event.stage_time).filter(|_| !is_end_of_watch);
-        Some(Self { row, reader, namespace, kind, watch, answered })
+        Some(Self { row, reader, namespace, kind, scan: EventRead::of(&read)?.scan(), watch, answered })
     }
 
     /// The user and the namespace, by which weir tells pollers apart.
@@ -128,10 +129,12 @@ impl EventTraffic {
             let mut replay =
                 PollerReplay { pollers: Pollers::default(), waits: HashMap::new(), writes: &writes };
             for (now, list) in lists {
+                let events = self.stored(list, span);
                 if list.kind == ListKind::NotOlderThan {
                     replay.record_poll(list, now);
                 } else if fleets.record(list.reader, now)
-                    || self.is_large(list, span) && replay.record(list, now)
+                    && (list.scan == Scan::ONE || list.scan.is_whole(events))
+                    || list.scan.is_worth_a_proof(events) && replay.record(list, events, now)
                 {
                     *counts.entry(list.row).or_default() += 1;
                 }
@@ -142,7 +145,9 @@ impl EventTraffic {
 
     /// Whether the log has lists whose outcome depends on the writes of Events, but no such write.
     pub(super) fn lacks_writes(&self) -> bool {
-        let depends_on_writes = |list: &EventList| list.kind == ListKind::Consistent && list.watch.is_none();
+        let depends_on_writes = |list: &EventList| {
+            list.kind == ListKind::Consistent && list.scan != Scan::ONE && list.watch.is_none()
+        };
         self.writes.times().next().is_none() && self.lists.requests().any(depends_on_writes)
     }
 
@@ -152,11 +157,13 @@ impl EventTraffic {
         times().max().zip(times().min()).map_or(Duration::ZERO, |(last, first)| last - first)
     }
 
-    /// Whether a list reads too many Events for a direct read.
-    fn is_large(&self, list: &EventList, span: Duration) -> bool {
+    /// The estimated number of Events in a list's namespace.
+    fn stored(&self, list: &EventList, span: Duration) -> usize {
+        if self.created.is_empty() {
+            return EVENTS_OF_MAX_INTERVAL;
+        }
         let created = self.created.get(&list.namespace).copied().unwrap_or_default();
-        let stored = created as f64 * EVENT_TTL.div_duration_f64(span);
-        list.kind != ListKind::ByName && (self.created.is_empty() || stored > MAX_DIRECT_OBJECTS as f64)
+        (created as f64 * EVENT_TTL.div_duration_f64(span)) as usize
     }
 }
 
@@ -171,18 +178,21 @@ struct PollerReplay<'a> {
 
 impl<'a> PollerReplay<'a> {
     /// Returns whether a consistent list waits for a proof.
-    fn record(&mut self, list: &'a EventList, now: Instant) -> bool {
+    fn record(&mut self, list: &'a EventList, events: usize, now: Instant) -> bool {
         let poller = list.poller();
         if self.waits.get(&poller).is_some_and(|wait| !wait.is_shared_by(list, now)) {
             self.end_wait(poller);
         }
-        if !self.pollers.record(poller, now) {
+        let (past, future) = self.writes.split_at(self.writes.partition_point(|write| *write <= now));
+        let expects_event = past.last().is_some_and(|write| now - *write < RECENT_EVENT);
+        let read = PollerRead { poller, namespace: list.namespace, events, expects_event, is_poll: false };
+        if !self.pollers.record(read, now) {
             return false;
         }
         self.end_wait(poller);
-        let next_write = self.writes.get(self.writes.partition_point(|write| *write <= now));
-        let length = next_write.map_or(NEXT_EVENT_WAIT, |write| NEXT_EVENT_WAIT.min(*write - now));
-        self.waits.insert(poller, Wait { list, started: now, length });
+        let longest = next_event_wait(events);
+        let length = future.first().map_or(longest, |write| longest.min(*write - now));
+        self.waits.insert(poller, Wait { list, read, started: now, length });
         true
     }
 
@@ -193,7 +203,7 @@ impl<'a> PollerReplay<'a> {
 
     fn end_wait(&mut self, poller: u64) {
         if let Some(wait) = self.waits.remove(&poller) {
-            self.pollers.end_wait(poller, wait.length);
+            self.pollers.end_wait(wait.read, wait.length);
         }
     }
 }

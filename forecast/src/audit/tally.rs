@@ -97,7 +97,7 @@ impl Tally {
             return;
         }
         let demand = event.read().and_then(|read| match forecast.verb {
-            _ if resource.is_events() => Some(Demand::Sustained),
+            _ if resource.is_events() => Demand::of_events(&read, event.user_agent.as_bytes()),
             // The URI that is rebuilt from an entry of GKE has the form of a watch.
             "list" if event.is_from_gke => Some(Demand::of_list(&read)),
             _ => Demand::of(&read),

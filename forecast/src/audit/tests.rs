@@ -342,7 +342,10 @@ fn lists_of_events_in_a_row_are_passed_through_but_those_that_share_their_waits_
 #[test]
 fn a_poller_of_events_is_served_while_writes_end_its_waits_soon() {
     let creations = |path: &str, pause_millis: i64| -> Vec<Value> {
-        (0..100).map(|number| at(number * pause_millis + 100, event("kubelet", "create", path))).collect()
+        // The write before a list lets it expect the one that follows.
+        let times = (0..100)
+            .flat_map(|number| [10, pause_millis - 1_000].map(|millis| number * pause_millis + millis));
+        times.map(|millis| at(millis, event("kubelet", "create", path))).collect()
     };
     let writes = creations(JOB_EVENTS, 3_000);
     assert_eq!(
@@ -350,7 +353,8 @@ fn a_poller_of_events_is_served_while_writes_end_its_waits_soon() {
         98,
         "the first two are no polling yet"
     );
-    assert_eq!(served_event_lists(3_000, list_of_job_events, &[]), 4, "without writes every wait is long");
+    assert_eq!(served_event_lists(3_000, list_of_job_events, &[]), 0, "nobody shares a comparison");
+    assert_eq!(served_event_lists(1_000, list_of_job_events, &[]), 4, "without writes every wait is long");
     assert_eq!(served_event_lists(6_000, list_of_job_events, &creations(JOB_EVENTS, 6_000)), 0, "too slow");
     let of_people = |number| event(&format!("person-{number}"), "list", JOB_EVENTS);
     assert_eq!(served_event_lists(3_000, of_people, &writes), 0);
@@ -394,7 +398,7 @@ fn only_a_not_older_than_read_of_events_is_a_poll() {
     ] {
         let other = event(SHOP, verb, &format!("{JOB_EVENTS}?{query}"));
         let read = |number| if number % 2 == 0 { other.clone() } else { list_of_job_events(number) };
-        assert_eq!(served_event_lists(1_000, read, &[]), 50 + if is_poll { 49 } else { 4 }, "{query}");
+        assert_eq!(served_event_lists(1_000, read, &[]), 50 + if is_poll { 49 } else { 0 }, "{query}");
     }
 }
 

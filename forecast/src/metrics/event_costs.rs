@@ -12,8 +12,8 @@ pub(super) const DECODED_BY_WATCH: f64 = 52.0;
 
 /// The share of a list's time that is left with weir, while Events are written.
 pub(super) const LEFT_OF_LIST: f64 = 0.1;
-/// While no Event is written, weir's comparisons cost up to as much as so many lists a second.
-pub(super) const QUIET_LISTS_PER_SECOND: f64 = 2.0;
+/// While no Event is written, each of weir's comparisons costs up to as much as so many lists.
+pub(super) const QUIET_LISTS_PER_COMPARISON: f64 = 2.0;
 /// The share of a watch's time that is left with weir.
 pub(super) const LEFT_OF_WATCH: f64 = 0.25;
 /// weir's own time is at most this share of the time that it saves.

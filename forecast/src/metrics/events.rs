@@ -5,7 +5,7 @@
 //! every resource has. Those are taken to pay for weir's probes, and do not count as saved.
 
 use weir_core::interest::MAX_COMPARED_EVENTS;
-use weir_reads::rules::{MAX_DIRECT_OBJECTS, NEXT_EVENT_WAIT, SUSTAINED_READS};
+use weir_reads::rules::{MAX_DIRECT_OBJECTS, SUSTAINED_READS, comparison_interval, next_event_wait};
 
 use super::counts::Counter;
 use super::event_costs as costs;
@@ -80,11 +80,15 @@ impl EventReads {
         if in_namespace <= MAX_DIRECT_OBJECTS as f64 {
             return 1.0;
         }
+        let events = in_namespace as usize;
+        let comparisons = self.seconds / comparison_interval(events).as_secs_f64();
         let left_if_quiet = match in_namespace > MAX_COMPARED_EVENTS as f64 {
             true => 1.0,
-            false => (costs::QUIET_LISTS_PER_SECOND * self.seconds / lists).clamp(costs::LEFT_OF_LIST, 1.0),
+            false => {
+                (costs::QUIET_LISTS_PER_COMPARISON * comparisons / lists).clamp(costs::LEFT_OF_LIST, 1.0)
+            }
         };
-        let quiet_share = (-self.writes / self.seconds * NEXT_EVENT_WAIT.as_secs_f64()).exp();
+        let quiet_share = (-self.writes / self.seconds * next_event_wait(events).as_secs_f64()).exp();
         quiet_share * left_if_quiet + (1.0 - quiet_share) * costs::LEFT_OF_LIST
     }
 }

@@ -26,7 +26,11 @@ static INTEREST_HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 /// The guard of an admitted request. Its permits are released when the last clone is dropped. It has none if
 /// limits are disabled.
 #[derive(Clone, Debug)]
-pub(crate) struct RequestGuard(Option<Arc<Admitted>>, OnceLock<Arc<OpenWatch>>);
+pub(crate) struct RequestGuard {
+    admitted: Option<Arc<Admitted>>,
+    as_reader: OnceLock<Arc<OpenWatch>>,
+    as_demand: OnceLock<Arc<()>>,
+}
 
 #[derive(Debug)]
 struct Admitted {
@@ -74,16 +78,24 @@ impl RequestGuard {
         permits: Option<InFlightPermits>,
         may_be_large: bool,
     ) -> Self {
-        Self(Some(Arc::new(Admitted { client, shared, permits, may_be_large })), OnceLock::new())
+        Self {
+            admitted: Some(Arc::new(Admitted { client, shared, permits, may_be_large })),
+            ..Self::unlimited()
+        }
     }
 
     pub(crate) fn unlimited() -> Self {
-        Self(None, OnceLock::new())
+        Self { admitted: None, as_reader: OnceLock::new(), as_demand: OnceLock::new() }
     }
 
     /// Counts a watch among its mirror's readers until the response ends.
     pub(crate) fn hold(&self, watch: OpenWatch) {
-        let _ = self.1.set(Arc::new(watch));
+        let _ = self.as_reader.set(Arc::new(watch));
+    }
+
+    /// Counts a watch of a resource without a mirror among `watches` until the response ends.
+    pub(crate) fn count_in(&self, watches: Arc<()>) {
+        let _ = self.as_demand.set(watches);
     }
 
     /// Counts the request towards its user, who may become known only after the admission.
@@ -95,7 +107,7 @@ impl RequestGuard {
 
     /// The client's key. `None` if limits are disabled.
     pub(crate) fn client(&self) -> Option<u64> {
-        self.0.as_ref().map(|request| request.client)
+        self.admitted.as_ref().map(|request| request.client)
     }
 
     /// The key of the user of a list or watch, if that is known.
@@ -105,24 +117,24 @@ impl RequestGuard {
 
     /// Whether the guard must live as long as the response.
     pub(crate) fn holds_permits(&self) -> bool {
-        self.permits().is_some() || self.1.get().is_some()
+        self.permits().is_some() || self.as_reader.get().is_some() || self.as_demand.get().is_some()
     }
 
     /// Whether the response may be a whole collection, and is therefore charged by its bytes.
     pub(crate) fn may_be_large(&self) -> bool {
-        self.0.as_ref().is_some_and(|request| request.may_be_large)
+        self.admitted.as_ref().is_some_and(|request| request.may_be_large)
     }
 
     /// Charges a request that was rejected through the client's own fault.
     pub(crate) fn charge_rejection(&self) {
-        if let Some(request) = &self.0 {
+        if let Some(request) = &self.admitted {
             request.shared.rates.charge_rejection(request.client);
         }
     }
 
     /// Charges a watch that could not start from its resourceVersion.
     pub(crate) fn charge_expired_watch(&self) {
-        if let Some(request) = &self.0 {
+        if let Some(request) = &self.admitted {
             request.shared.rates.charge_expired_watch(request.client);
         }
     }
@@ -130,7 +142,7 @@ impl RequestGuard {
     /// Starts a byte charge. It reserves the size of the client's last large list, so that concurrent lists
     /// cost as much as sequential ones.
     pub(crate) fn start_byte_charge(&self) -> Option<ByteCharge> {
-        let request = self.0.clone()?;
+        let request = self.admitted.clone()?;
         Some(ByteCharge { reserved: request.shared.rates.reserve_bytes(request.client), request, sent: 0 })
     }
 
@@ -212,7 +224,7 @@ impl RequestGuard {
     }
 
     fn permits(&self) -> Option<&InFlightPermits> {
-        self.0.as_ref()?.permits.as_ref()
+        self.admitted.as_ref()?.permits.as_ref()
     }
 }
 

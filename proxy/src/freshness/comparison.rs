@@ -67,6 +67,15 @@ impl<'a> Comparison<'a> {
         self.preferred.name.is_some()
     }
 
+    /// The number of Events that the comparison would scan.
+    pub(super) async fn events(&self) -> Option<usize> {
+        if self.part.name.is_some() {
+            Some(1)
+        } else {
+            self.epoch.events_in(self.part.namespace.as_ref()).await
+        }
+    }
+
     /// The request for upstream's content. `None` if the scope is too large.
     pub(super) async fn probe(&self) -> Option<Probe> {
         let probed = self.probed.get_or_init(|| self.choose_scope()).await;
@@ -77,7 +86,7 @@ impl<'a> Comparison<'a> {
 
     async fn choose_scope(&self) -> Option<ProbedScope> {
         if !self.mirror.kind_facts().has_watch_cache {
-            count(self.mirror, &self.part, MAX_COMPARED_EVENTS).await?;
+            self.events().await.filter(|events| *events <= MAX_COMPARED_EVENTS)?;
             // A list that turned out to be too short would have to be repeated.
             return Some(ProbedScope { scope: self.part.clone(), objects: None });
         }

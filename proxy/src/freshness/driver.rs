@@ -9,14 +9,17 @@
 //! checksums pending. If they do not, weir repeats the proof once. If the second proof has the same fault,
 //! the read is passed through.
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::future::OptionFuture;
 use futures_util::stream::FuturesUnordered;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use weir_core::ResourceVersion;
 use weir_core::interest::Scope;
+use weir_reads::rules::{RECENT_EVENT, next_event_wait};
 
 use super::Fresh;
 use super::comparison::Comparison;
@@ -29,8 +32,6 @@ use crate::mirror::proofs::{Proof, ProofGuard};
 
 /// How long a tick's response may trail its event and still be credited with the proof.
 const TICK_RESPONSE_GRACE: Duration = Duration::from_millis(5);
-/// Events come in bursts, so another is expected for this long after one.
-const RECENT_EVENT: Duration = Duration::from_secs(2);
 /// A proof whose history cannot be verified is repeated once, since the feed may only have changed connections.
 const ATTEMPTS: usize = 2;
 
@@ -41,6 +42,32 @@ struct Driver<'a> {
     comparison: Option<Comparison<'a>>,
     wanted: Option<ResourceVersion>,
     guard: Option<ProofGuard>,
+    /// The revision of the read's own probe.
+    probed: OnceLock<ResourceVersion>,
+    awaited: &'a AwaitedComparison,
+}
+
+/// Has its one permit taken while a read waits for upstream's part of a comparison of Events.
+///
+/// The read's timeout waits for that. A comparison is slow when the apiserver is, and passing all its reads through would give
+/// that apiserver as many further lists of the same size. The comparison has timeouts of its own.
+pub(super) struct AwaitedComparison(Semaphore);
+
+impl Default for AwaitedComparison {
+    fn default() -> Self {
+        Self(Semaphore::new(1))
+    }
+}
+
+impl AwaitedComparison {
+    /// Resolves with `timeout`, or else `after_response` later than a comparison that is under way by then.
+    pub(super) async fn extend(&self, timeout: impl Future<Output = ()>, after_response: Duration) {
+        timeout.await;
+        if self.0.available_permits() == 0 {
+            drop(self.0.acquire().await);
+            sleep(after_response).await;
+        }
+    }
 }
 
 /// Returns a state at or after `wanted`, or without one at or after upstream's current revision. Only `scope`
@@ -51,6 +78,7 @@ pub(super) async fn prove(
     epoch: &Epoch,
     scope: Option<&Scope>,
     wanted: Option<ResourceVersion>,
+    awaited: &AwaitedComparison,
 ) -> Option<Fresh> {
     let guard = wanted.is_none().then(|| mirror.proofs().start());
     let is_lone = mirror.fanout().activity() == Activity::Quiet
@@ -58,7 +86,7 @@ pub(super) async fn prove(
         && guard.as_ref().is_some_and(|guard| !guard.has_concurrent_reads());
     let comparison =
         OptionFuture::from(scope.map(|scope| Comparison::new(mirror, epoch, scope, is_lone))).await;
-    let driver = Driver { mirror, epoch, comparison, wanted, guard };
+    let driver = Driver { mirror, epoch, comparison, wanted, guard, probed: OnceLock::new(), awaited };
     for _ in 0..ATTEMPTS {
         let before = epoch.newest();
         let (fresh, response) = driver.run(before).await?;
@@ -73,7 +101,16 @@ pub(super) async fn prove(
 
 /// Like [`prove`] for a busy mirror, with one prompt probe in place of the schedule.
 pub(crate) async fn prove_promptly(mirror: &Mirror, epoch: &Epoch) -> Option<ResourceVersion> {
-    let driver = Driver { mirror, epoch, comparison: None, wanted: None, guard: None };
+    let awaited = &AwaitedComparison::default();
+    let driver = Driver {
+        mirror,
+        epoch,
+        comparison: None,
+        wanted: None,
+        guard: None,
+        probed: OnceLock::new(),
+        awaited,
+    };
     let before = epoch.newest();
     let response = mirror.feed().probe(Probe::Prompt, Some(epoch.history)).await?;
     let (fresh, _) = driver.wait_for(response.revision, None).await?;
@@ -86,10 +123,9 @@ impl Driver<'_> {
         let is_behind = newest.is_some_and(|newest| newest < self.epoch.highest_proved());
         let lag = match self.mirror.fanout().activity() {
             _ if !self.mirror.kind_facts().has_watch_cache => {
-                let lately = Instant::now().checked_sub(RECENT_EVENT);
-                Lag::NoBookmarks {
-                    expects_event: lately.is_some_and(|at| self.mirror.fanout().has_advanced_since(at)),
-                }
+                let expecting = comparison.filter(|_| self.mirror.has_advanced_within(RECENT_EVENT));
+                let events = OptionFuture::from(expecting.map(Comparison::events)).await.flatten();
+                Lag::NoBookmarks { event_wait: next_event_wait(events.unwrap_or_default()) }
             }
             _ if self.wanted.is_some() => Lag::Requested,
             Activity::Busy => Lag::Busy,
@@ -171,7 +207,25 @@ impl Driver<'_> {
 
     /// Sends a step. A response from another history, or from before the wanted revision, is a failure.
     async fn send(&self, step: Step) -> Option<ProbeResponse> {
-        let response = self.mirror.feed().probe(self.probe_of(step).await?, Some(self.epoch.history)).await?;
+        let probe = self.probe_of(step).await?;
+        let compared_events = match &probe {
+            Probe::Scope { scope, .. }
+                if scope.name.is_none() && !self.mirror.kind_facts().has_watch_cache =>
+            {
+                Some(scope.clone())
+            }
+            _ => None,
+        };
+        let fetch = self.mirror.feed().probe(probe, Some(self.epoch.history));
+        let response = match compared_events {
+            Some(scope) => {
+                let _awaited = self.awaited.0.acquire().await;
+                let needed = || self.wanted.or(self.probed.get().copied());
+                Box::pin(self.epoch.event_scopes.comparison(scope.namespace.as_ref(), needed, fetch)).await?
+            }
+            None => fetch.await?,
+        };
+        self.probed.get_or_init(|| response.revision);
         self.epoch.record_proved(response.revision);
         (Some(response.revision) >= self.wanted).then_some(response)
     }

@@ -28,8 +28,6 @@
 
 use std::time::Duration;
 
-use weir_reads::rules::NEXT_EVENT_WAIT;
-
 use crate::mirror::proofs::{PROOF_TIMEOUT, Proof};
 
 /// The wait for a busy mirror's next events, and for a quiet mirror's events in flight.
@@ -75,8 +73,8 @@ pub enum Lag {
     Requested,
     /// The mirror holds Events, so no bookmark brings the revision.
     NoBookmarks {
-        /// Whether an Event has been written so recently that another is likely.
-        expects_event: bool,
+        /// The wait for the next Event. Zero if none is likely.
+        event_wait: Duration,
     },
 }
 
@@ -139,10 +137,11 @@ impl Schedule {
             State::Failed => Some(Duration::ZERO),
             State::Planned | State::Started => None,
         };
-        if let Lag::NoBookmarks { expects_event } = lag {
+        if let Lag::NoBookmarks { event_wait } = lag {
             return match step {
                 Step::Probe => Some(Duration::ZERO),
-                Step::Compare => after_probe(if expects_event { NEXT_EVENT_WAIT } else { QUIET_WAIT }),
+                // A slow probe must not use up the timeout, which a comparison suspends.
+                Step::Compare => after_probe(event_wait.max(QUIET_WAIT)).or(Some(timeout / 2)),
                 Step::CatchUp | Step::Tick => None,
             };
         }

@@ -4,6 +4,7 @@ mod direct;
 mod grace;
 mod lists;
 mod memory;
+mod quiet;
 mod watches;
 
 use std::sync::{Arc, OnceLock};

@@ -12,9 +12,6 @@
 //! | in the mirror | [`Verdict::declined`] | the mirror cannot serve its revision exactly |
 //!
 //! [`Proxy::conclude`] then passes it through or rejects it.
-//!
-//! The demand for an [optional mirror](weir_core::KindFacts::has_optional_mirror) is counted before authorization, so
-//! that a read costs no review while no mirror is wanted.
 
 use std::sync::Arc;
 
@@ -70,8 +67,7 @@ impl Proxy {
         let id = id
             .filter(|id| context.request.can_select_in(id))
             .ok_or_else(|| unserved_encoding(context.parts))?;
-        let is_wanted = self.mirrors.is_started(id)
-            || self.mirrors.record_demand(id, Demand::Sustained, context.member());
+        let is_wanted = self.mirrors.is_started(id) || self.has_sustained_demand(context, id);
         if is_wanted { Ok(()) } else { Err(missing_form(id)) }
     }
 
@@ -170,10 +166,11 @@ impl Proxy {
         if self.mirrors.is_started(id) {
             return true;
         }
-        let Some(demand) = Demand::of(context.request) else { return false };
-        // The demand for an optional mirror has been counted before authorization.
-        context.request.kind_facts().has_optional_mirror
-            || self.mirrors.record_demand(id, demand, context.member())
+        if context.request.kind_facts().has_optional_mirror {
+            return self.has_paid_for_mirror(context, id);
+        }
+        Demand::of(context.request)
+            .is_some_and(|demand| self.mirrors.record_demand(id, demand, context.member()))
     }
 }
 

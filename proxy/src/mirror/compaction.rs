@@ -2,13 +2,17 @@
 //!
 //! Upstream compacts by time, whereas a quiet mirror could serve old revisions forever. The estimate is
 //! conservative: a proxy that has just started considers no revision old.
+//!
+//! The frontier itself can be compacted only if no bookmarks move it. [`KnownCompaction`] has what upstream says about that.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use weir_core::ResourceVersion;
+use weir_reads::rules::RECENT_EVENT;
 
 /// kube-apiserver's compaction interval. A revision stays readable for at least this long after it is
 /// superseded.
@@ -28,6 +32,50 @@ pub struct CompactionEstimate {
 struct Sample {
     taken_at: Instant,
     frontier: ResourceVersion,
+}
+
+/// Upstream's last responses about the revisions at which a quiet mirror serves its lists.
+#[derive(Debug)]
+pub(crate) struct KnownCompaction {
+    probed: Mutex<Probed>,
+    /// One permit: concurrent reads share the probe of the first.
+    turn: Semaphore,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Probed {
+    compacted: ResourceVersion,
+    /// A revision that upstream still had, and the time of that probe.
+    kept: Option<(ResourceVersion, Instant)>,
+}
+
+impl Default for KnownCompaction {
+    fn default() -> Self {
+        Self { probed: Mutex::default(), turn: Semaphore::new(1) }
+    }
+}
+
+impl KnownCompaction {
+    /// Whether upstream has compacted `revision`. The reads of a mirror share one `probe` for as long as they would trust
+    /// the revision of an event. If it fails, nothing counts as compacted for that time.
+    pub(crate) async fn is_compacted(
+        &self,
+        revision: ResourceVersion,
+        probe: impl Future<Output = Option<bool>>,
+    ) -> bool {
+        let _turn = self.turn.acquire().await;
+        let mut probed = *self.probed.lock();
+        let is_kept = probed.kept.is_some_and(|(kept, at)| kept <= revision && at.elapsed() < RECENT_EVENT);
+        if revision > probed.compacted && !is_kept {
+            match probe.await {
+                Some(true) => probed.compacted = revision,
+                Some(false) => probed.kept = Some((revision, Instant::now())),
+                None => probed.kept = Some((ResourceVersion::ZERO, Instant::now())),
+            }
+            *self.probed.lock() = probed;
+        }
+        revision <= probed.compacted
+    }
 }
 
 impl CompactionEstimate {

@@ -10,9 +10,11 @@ use lru::LruCache;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
-use weir_core::interest::Scope;
+use weir_core::interest::{Interest, Scope};
 use weir_core::{History, ResourceVersion};
 
+use super::compaction::KnownCompaction;
+use super::event_scopes::EventScopes;
 use crate::shards::Shards;
 
 /// How long a read waits for the remaining replicas to reach a revision that a lost one had.
@@ -33,6 +35,8 @@ pub(crate) struct Epoch {
     matches: Mutex<LruCache<Option<Arc<str>>, Match>>,
     /// Held during a large comparison, so that the other reads that shared its list find its match.
     pub(crate) comparing: Semaphore,
+    pub(crate) event_scopes: EventScopes,
+    pub(crate) compaction: KnownCompaction,
 }
 
 /// A comparison that has succeeded. It serves the reads that shared its list, the later pages of their results, and
@@ -55,6 +59,8 @@ impl Epoch {
             highest_proved: AtomicU64::new(0),
             matches: Mutex::new(LruCache::sparse(MAX_MATCHES)),
             comparing: Semaphore::new(1),
+            event_scopes: EventScopes::default(),
+            compaction: KnownCompaction::default(),
         }
     }
 
@@ -77,6 +83,15 @@ impl Epoch {
             }
             sleep(REPLICA_POLL_INTERVAL).await;
         }
+    }
+
+    /// About how many Events a namespace has, or all namespaces.
+    pub(crate) async fn events_in(&self, namespace: Option<&Arc<str>>) -> Option<usize> {
+        let count = async {
+            let all = Arc::new(Interest::all_of(Scope { namespace: namespace.cloned(), name: None }));
+            Some(self.shards.count_from(&all, self.newest()?, None, usize::MAX).await.ok()?.objects)
+        };
+        self.event_scopes.size(namespace, Box::pin(count)).await
     }
 
     /// Records that upstream has reached `revision`.

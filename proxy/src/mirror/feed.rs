@@ -59,7 +59,7 @@ pub(crate) enum Probe {
 }
 
 /// Upstream's response to a [`Probe`].
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct ProbeResponse {
     pub(crate) revision: ResourceVersion,
     pub(crate) content: Option<Arc<ScopeContent>>,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use weir_reads::rules::Pollers;
+use weir_reads::rules::{PollerRead, Pollers};
 
 /// The pollers of one mirror.
 #[derive(Debug, Default)]
@@ -14,16 +14,16 @@ pub(crate) struct PollerWaits(Arc<Mutex<Pollers>>);
 #[derive(Debug)]
 pub(crate) struct PollerWait {
     pollers: Arc<Mutex<Pollers>>,
-    key: u64,
+    read: PollerRead,
     started: Instant,
 }
 
 impl PollerWaits {
     /// Records a read that needs a proof. `None` if it should go upstream instead.
-    pub(crate) fn record(&self, key: u64) -> Option<PollerWait> {
+    pub(crate) fn record(&self, read: PollerRead) -> Option<PollerWait> {
         let started = Instant::now();
-        let waits = self.0.lock().record(key, started);
-        waits.then(|| PollerWait { pollers: self.0.clone(), key, started })
+        let waits = self.0.lock().record(read, started);
+        waits.then(|| PollerWait { pollers: self.0.clone(), read, started })
     }
 
     /// Records a `NotOlderThan` read that needs no proof.
@@ -34,6 +34,6 @@ impl PollerWaits {
 
 impl Drop for PollerWait {
     fn drop(&mut self) {
-        self.pollers.lock().end_wait(self.key, self.started.elapsed());
+        self.pollers.lock().end_wait(self.read, self.started.elapsed());
     }
 }

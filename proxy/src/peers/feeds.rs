@@ -25,7 +25,7 @@ use super::peer::Peer;
 
 /// The timeout of a proof request to one node. Callers may give up or pass through sooner.
 pub(crate) const PROVE_RPC_TIMEOUT: Duration = Duration::from_secs(3);
-/// The timeout for a check's sample of whole objects, and for the mirror to reach a sample's revision.
+/// The timeout for a check's sample of whole objects, for a comparison of Events, and for the mirror to reach a sample's revision.
 pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Peers {
@@ -94,6 +94,12 @@ impl Peer {
         // Only the checks ask for digests. No read waits for them, and upstream has to send whole objects.
         let limit = match request {
             ProveRequest::Probe { prove, .. } if prove.wants_digests => CHECK_TIMEOUT,
+            // The reads that share a slow comparison of Events would each be as slow at the apiserver.
+            ProveRequest::Probe { prove, .. }
+                if prove.wants_entries && !prove.mirror.resource.kind_facts().has_watch_cache =>
+            {
+                CHECK_TIMEOUT
+            }
             _ => PROVE_RPC_TIMEOUT,
         };
         let call = async { Some(self.feed().await.ok()?.prove(request.to_request()).await) };

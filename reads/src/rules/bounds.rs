@@ -14,9 +14,6 @@ pub const DEFAULT_DIRECT_READS: u32 = 100;
 /// times a second, so probes alone do not make a mirror busy.
 pub const BUSY_ADVANCES: Threshold = Threshold { count: 5, period: Duration::from_secs(1) };
 
-/// A proof's wait for the next Event. It saves a comparison, which reads all Events of the namespace from etcd.
-pub const NEXT_EVENT_WAIT: Duration = Duration::from_millis(600);
-
 /// The time between two wake-ups of a hub, for each of its watches: a few times the CPU time of a delivery.
 pub const PAUSE_PER_WATCH: Duration = Duration::from_micros(225);
 

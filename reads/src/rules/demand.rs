@@ -14,8 +14,7 @@
 //! pods of 100 namespaces in turn, one each second, starts the mirror when it returns to the first namespace.
 //!
 //! Events have a rule of their own, because their first list is costly and their mirror can be larger than all others.
-//! A few runs of `kubectl describe` must not start it, nor one `kubectl get events --watch`. So it takes
-//! [`SUSTAINED_READS`], which count lists and watches alike.
+//! It takes [`SUSTAINED_READS`], which count lists and watches alike, and then [their cost](super::LoadCost) decides.
 
 use std::hash::{BuildHasher, Hash, RandomState};
 use std::num::NonZeroUsize;
@@ -36,7 +35,7 @@ pub const REPEATED_LISTS: Threshold = Threshold { count: 2, period: Duration::fr
 /// namespaces.
 const REPEATED_ROUNDS: Threshold = Threshold { count: 2, period: Duration::from_secs(10 * 60) };
 
-/// The reads that start a mirror which takes [sustained demand](Demand::Sustained).
+/// The reads of Events from which weir considers a mirror.
 pub const SUSTAINED_READS: Threshold = Threshold { count: 10, period: REPEATED_LISTS.period };
 
 /// The maximum tracked resources, at about 100 bytes each and 350 at most: several times as many as a
@@ -55,7 +54,7 @@ pub enum Demand {
     List,
     /// The read is a consistent list of the namespace with this hash. It counts only for a poller or a fleet.
     NamespaceList(u64),
-    /// The read is one of [`SUSTAINED_READS`]. The caller chooses this for all lists and watches of Events.
+    /// The read is one of [`SUSTAINED_READS`]. See [`Demand::of_events`].
     Sustained,
 }
 
@@ -69,6 +68,15 @@ impl Demand {
             ReadKind::List => Some(Self::of_list(request)),
             ReadKind::Watch => Some(Self::Immediate),
         }
+    }
+
+    /// Like [`Self::of`], for a list or watch of Events. A later page is no further read.
+    ///
+    /// Nor do kubectl's reads count. `kubectl describe pods` sends the same lists as a job runner, but has ended before a
+    /// mirror could pay.
+    pub fn of_events(request: &ReadRequest, user_agent: &[u8]) -> Option<Self> {
+        let is_later_page = request.query.get("continue").is_some_and(|token| !token.is_empty());
+        (!is_later_page && !user_agent.starts_with(b"kubectl")).then_some(Self::Sustained)
     }
 
     /// Like [`Self::of`], for a valid list without a shard selector.

@@ -80,7 +80,7 @@ impl<Topic: Clone + Eq + Hash> ProbePolicy<Topic> {
         load.not_before = now + load.rate.delay(now).unwrap_or_default();
     }
 
-    /// Keeps the next probe of a topic that has just been sent from being due before `until`.
+    /// Keeps the next probe of a topic from being due before `until`.
     pub fn postpone(&mut self, topic: &Topic, until: Instant) {
         if let Some(load) = self.0.get_mut(topic) {
             load.not_before = load.not_before.max(until);

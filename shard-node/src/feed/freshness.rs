@@ -13,7 +13,7 @@ pub(crate) mod scope;
 pub(crate) mod tick;
 pub(crate) mod waiters;
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +26,7 @@ use tokio::time::{Instant, sleep_until};
 use weir_core::ResourceVersion;
 use weir_core::interest::Scope;
 use weir_core::mirror::MirrorSpec;
-use weir_reads::rules::{Arrivals, ProbePolicy};
+use weir_reads::rules::{Arrivals, ProbePolicy, comparison_interval};
 use weir_upstream::Connection;
 
 use self::probe::Probe;
@@ -45,8 +45,6 @@ pub(super) const CATCH_UP_TIMEOUT_SECONDS: u32 = 3;
 /// An instance that fails every probe for this long has lost etcd. Its open watches stay silent without
 /// ending.
 const FAILURE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The shortest time between two comparisons of the Events of a namespace, each of which reads all of them from etcd.
-const EVENTS_COMPARISON_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The callers' half of the probe channel.
 #[derive(Clone, Debug)]
@@ -60,8 +58,8 @@ pub(crate) struct Prober {
     requests: mpsc::Receiver<ProbeRequest>,
     waiters: Waiters,
     in_flight: FuturesUnordered<InFlightProbe>,
-    /// The topics of the probes in flight.
-    sent: HashSet<ProbeTopic>,
+    /// The start of each probe in flight.
+    sent: HashMap<ProbeTopic, Instant>,
     policy: ProbePolicy<ProbeTopic>,
     tick: Option<Arc<Tick>>,
     /// The time since which every probe has failed.
@@ -79,7 +77,7 @@ pub(crate) fn probe_channel(tick: Option<Tick>) -> (ProbeClient, Prober) {
         requests,
         waiters: Waiters::default(),
         in_flight: FuturesUnordered::new(),
-        sent: HashSet::new(),
+        sent: HashMap::new(),
         policy: ProbePolicy::default(),
         tick,
         failing_since: None,
@@ -145,15 +143,10 @@ impl Prober {
     ) -> Result<ProbeResponse, WatchError> {
         loop {
             while let Some((topic, requests)) = self.take_due() {
-                if !spec.id.resource.kind_facts().has_watch_cache
-                    && matches!(topic, ProbeTopic::Scope(Scope { name: None, .. }, _))
-                {
-                    self.policy.postpone(&topic, Instant::now() + EVENTS_COMPARISON_INTERVAL);
-                }
                 let connection = connection.clone();
                 let spec = spec.clone();
                 let tick = self.tick.clone();
-                self.sent.insert(topic.clone());
+                self.sent.insert(topic.clone(), Instant::now());
                 self.in_flight
                     .push(Box::pin(Probe { topic, connection, spec, frontier, tick }.send(requests)));
             }
@@ -163,7 +156,7 @@ impl Prober {
                 biased;
                 Some(response) = self.in_flight.next() => {
                     let response = response?;
-                    self.on_response(&response)?;
+                    self.on_response(spec, &response)?;
                     return Ok(response);
                 }
                 request = self.requests.recv() => match request {
@@ -191,10 +184,13 @@ impl Prober {
         std::future::pending::<()>().await;
     }
 
-    fn on_response(&mut self, response: &ProbeResponse) -> Result<(), WatchError> {
-        self.sent.remove(&response.topic);
+    fn on_response(&mut self, spec: &MirrorSpec, response: &ProbeResponse) -> Result<(), WatchError> {
+        let sent_at = self.sent.remove(&response.topic);
         let retry_after = response.rejection.as_ref().map(|rejection| rejection.retry_after);
         self.policy.on_response(&response.topic, retry_after, Instant::now());
+        if let Some(sent_at) = sent_at.filter(|_| !spec.id.resource.kind_facts().has_watch_cache) {
+            self.policy.postpone(&response.topic, sent_at + comparison_interval(response.objects));
+        }
         self.check_failures(response)
     }
 
@@ -226,7 +222,7 @@ impl Prober {
     /// The time to probe a topic, which may be in the past. `None` while it has a probe in flight.
     fn due(&self, topic: &ProbeTopic, arrivals: Arrivals) -> Option<Instant> {
         match topic {
-            _ if self.sent.contains(topic) => None,
+            _ if self.sent.contains_key(topic) => None,
             ProbeTopic::Tick => self.tick.as_ref().map(|tick| tick.due()),
             ProbeTopic::Newest | ProbeTopic::Scope(..) => Some(self.policy.due(topic, arrivals)),
         }

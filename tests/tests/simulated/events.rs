@@ -1,17 +1,20 @@
 //! Mirrors of Events: who is served, when a mirror starts, and what passed reads are spared.
 
+mod cleanups;
+mod costs;
 mod expiry;
 mod quiet;
+mod twin;
 
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
-use weir_core::{MirrorId, ResourceVersion};
+use weir_core::ResourceVersion;
 use weir_proxy::{Pass, Refusal};
 use weir_shard_node::MemoryHolder;
-use weir_sim::{Node, Op, PolicyRule, RequestFilter, Sim, User};
+use weir_sim::{Cluster, Node, Op, PolicyRule, RequestFilter, Sim, User};
 
 use crate::client::{BufferedResponse, Protocol};
 use crate::world::{Settings, Topology, WEIR, World};
@@ -20,14 +23,46 @@ const EVENTS: &str = "/api/v1/namespaces/team-0/events";
 /// More than upstream may read for a direct read of a poller.
 const MANY: usize = 300;
 
+fn write(cluster: &mut Cluster, namespace: &str, job: usize, bytes: usize) -> ResourceVersion {
+    let object = json!({"name": format!("job{job}")});
+    let body =
+        json!({"metadata": {"generateName": "job."}, "involvedObject": object, "message": "x".repeat(bytes)});
+    let body = Node::parse(body.to_string().as_bytes()).unwrap();
+    let resource = cluster.resource("events").unwrap();
+    // Among thousands, a generated name can be taken.
+    let create = |_| {
+        cluster.apply(Op::Create { resource, namespace: Some(namespace.to_owned()), body: body.clone() }).ok()
+    };
+    (0..3).find_map(create).unwrap().object.rv()
+}
+
 fn report_to(sim: &Sim, job: usize) -> ResourceVersion {
     // Many of these take several messages between processes.
-    let message = "x".repeat(4_000);
-    let object = json!({"name": format!("job{job}")});
-    let body = json!({"metadata": {"generateName": "job."}, "involvedObject": object, "message": message});
-    let body = Node::parse(body.to_string().as_bytes()).unwrap();
-    let resource = sim.resource("events").unwrap();
-    sim.apply(Op::Create { resource, namespace: Some("team-0".to_owned()), body }).unwrap().object.rv()
+    sim.with(|cluster| write(cluster, "team-0", job, 4_000))
+}
+
+/// Adds small Events of a job that nobody reads.
+fn fill(sim: &Sim, namespace: &str, count: usize) {
+    sim.with(|cluster| (0..count).for_each(|_| _ = write(cluster, namespace, 1_000, 0)));
+}
+
+fn scanned(world: &World) -> usize {
+    world.sim.read(Cluster::scanned)
+}
+
+/// The lists of all Events that feeds have sent since `mark`.
+fn loads(world: &World, mark: usize) -> usize {
+    world.since(mark).iter().filter(|line| line.uri.ends_with("/api/v1/events?limit=500")).count()
+}
+
+/// Starts a quiet mirror with so many Events in the namespace.
+async fn start_with(seed: u64, topology: Topology, events: usize) -> World {
+    let world = start(seed, topology, |_| {}).await;
+    fill(&world.sim, "team-0", events - MANY);
+    world.wait_for_sync(&world.collection("events")).await;
+    sleep(Duration::from_secs(5)).await;
+    world.touch_node();
+    world
 }
 
 fn report_many(sim: &Sim) {
@@ -53,10 +88,10 @@ fn comparisons(world: &World, mark: usize) -> usize {
     world.since(mark).iter().filter(|line| line.uri.contains(&format!("{EVENTS}?limit="))).count()
 }
 
-/// Lists one job's Events after another, at six a second, and returns the responses with their waits.
-async fn poll(world: &World, lists: usize) -> Vec<(BufferedResponse, Duration)> {
+/// Lists one job's Events after another, at so many a second, and returns the responses with their waits.
+async fn poll(world: &World, lists: usize, rate: u32) -> Vec<(BufferedResponse, Duration)> {
     let list = async |job: usize| {
-        sleep(Duration::from_secs(job as u64) / 6).await;
+        sleep(Duration::from_secs(job as u64) / rate).await;
         let sent = Instant::now();
         (world.client.get(&of_job(job)).await, sent.elapsed())
     };
@@ -68,36 +103,22 @@ fn items(list: &BufferedResponse) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_sustained_demand_starts_a_mirror_and_lone_reads_need_no_review() {
-    let world = start(1301, Topology::OneProcess, |settings| settings.mirrors = Vec::new()).await;
-    let mark = world.mark();
-    let _watch = world.client.watch(&format!("{EVENTS}?watch=1")).await;
-    for _ in 0..20 {
-        assert_eq!(world.client.get(&of_job(1)).await.answered_by(), "passed; lone request");
-        sleep(Duration::from_secs(8)).await;
-    }
-    assert!(world.mirrors.state(&MirrorId::json("", "v1", "events")).is_none());
-    assert_eq!(world.reviews_since(mark), 0);
-    assert_eq!(items(&world.get_when_mirrored(&format!("{}&resourceVersion=0", of_job(1))).await), 3);
-}
-
-#[tokio::test(start_paused = true)]
 async fn pollers_wait_for_the_next_event_and_a_person_does_not() {
     for topology in Topology::BOTH {
-        let world = start(1302, topology, |_| {}).await;
+        let world = start_with(1302, topology, 2_000).await;
         let mark = world.mark();
         let write = async {
-            for _ in 0..40 {
+            for _ in 0..80 {
                 report_to(&world.sim, 100);
                 world.touch_node();
-                sleep(Duration::from_millis(200)).await;
+                sleep(Duration::from_millis(100)).await;
             }
         };
         let describe = async {
             sleep(Duration::from_secs(2)).await;
             world.client.with_header("user-agent", "kubectl").get(&of_job(1)).await
         };
-        let ((), polled, described) = tokio::join!(write, poll(&world, 30), describe);
+        let ((), polled, described) = tokio::join!(write, poll(&world, 30, 6), describe);
         assert_eq!(described.answered_by(), "passed; freshness");
         for (list, _) in &polled[2..] {
             assert_eq!((list.answered_by(), items(list)), ("mirror; revision", 3));
@@ -107,18 +128,18 @@ async fn pollers_wait_for_the_next_event_and_a_person_does_not() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_new_events_pollers_share_one_comparison_a_second() {
+async fn without_new_events_pollers_share_comparisons_and_wait_by_the_size_of_the_namespace() {
     for topology in Topology::BOTH {
-        let world = start(1303, topology, |_| {}).await;
-        sleep(Duration::from_secs(5)).await;
-        let head = world.touch_node();
+        let world = start_with(1303, topology, 2_000).await;
+        let head = world.head();
         let mark = world.mark();
-        let polled = poll(&world, 60).await;
+        let polled = poll(&world, 60, 30).await;
         for (list, wait) in &polled[2..] {
             assert_eq!((list.answered_by(), items(list)), ("mirror; comparison", 3));
-            assert!(*wait < Duration::from_millis(1_100), "{wait:?}");
+            // At this rate, the probe before the comparison waits 200 ms too.
+            assert!(*wait < Duration::from_millis(450), "{wait:?}");
         }
-        assert!((9..=11).contains(&comparisons(&world, mark)), "{}", comparisons(&world, mark));
+        assert!((9..=12).contains(&comparisons(&world, mark)), "{}", comparisons(&world, mark));
 
         // The mirror has not reached the revision of those lists, yet serves the lists that follow them.
         world.touch_node();
@@ -227,7 +248,7 @@ async fn reads_are_passed_without_the_permission() {
         let world = start(1307, topology, |settings| settings.mirrors = Vec::new()).await;
         let weir = User::named("weir").with_rule(PolicyRule::new(&["list", "watch"], "", &["pods"]));
         world.sim.with_users(|users| users.set(WEIR, weir));
-        for (list, wait) in poll(&world, 90).await {
+        for (list, wait) in poll(&world, 90, 6).await {
             assert_eq!((list.code, list.is_mirrored(), items(&list), wait.as_secs()), (200, false, 3, 0));
         }
     }

@@ -21,8 +21,8 @@
 //! * It is a watch, and the direct read of its initial events has failed, for example because the caller may
 //!   watch but not list.
 //!
-//! A read of Events is as large as its namespace, which upstream reads from etcd whatever the selector. A large one waits
-//! only if its user polls; see [`Pollers`](weir_reads::rules::Pollers).
+//! A read of Events is as large as its [`Scan`]. A large one waits only if its user polls; see
+//! [`Pollers`](weir_reads::rules::Pollers).
 
 use std::hash::BuildHasher;
 use std::sync::Arc;
@@ -32,7 +32,9 @@ use tokio::time::{Instant, timeout};
 use weir_core::ResourceVersion;
 use weir_core::interest::{Interest, Scope};
 use weir_core::options::{Freshness, ListAt, ListIntent};
-use weir_reads::rules::{KUBELET_PREFIX, MAX_DIRECT_OBJECTS, Reader};
+use weir_reads::rules::{
+    KUBELET_PREFIX, MAX_DIRECT_OBJECTS, PollerRead, RECENT_EVENT, Reader, Scan, is_poll,
+};
 
 use super::MirrorRead;
 use crate::flow_control::User;
@@ -55,22 +57,21 @@ impl MirrorRead<'_> {
             return None;
         }
         if !self.needs_proof(scope, &list.at) {
-            if !self.mirror.kind_facts().has_watch_cache
-                && matches!(list.at, ListAt::Latest(Freshness::NotOlderThan(_)))
-            {
+            if !self.mirror.kind_facts().has_watch_cache && is_poll(list) {
                 self.mirror.pollers().record_poll(poller_key(self.user(), scope));
             }
             return None;
         }
         let user = self.user();
         let reader = Reader { group: HASHER.hash_one(user), member: self.context.member() };
-        if self.mirror.fleets().record(reader, Instant::now()) || !budget.has_room(user, Instant::now()) {
+        let is_fleet = self.mirror.fleets().record(reader, Instant::now());
+        if !budget.has_room(user, Instant::now()) {
             return None;
         }
-        let at = self.mirror.newest()?;
         let scanned = match self.mirror.kind_facts().has_watch_cache {
-            true => Box::pin(self.scanned_if_small(scope, list, at)).await?,
-            false => Box::pin(self.scanned_unless_polled(scope, user, at)).await?,
+            true if is_fleet => return None,
+            true => Box::pin(self.scanned_if_small(scope, list, self.mirror.newest()?)).await?,
+            false => Box::pin(self.scanned_unless_shared(scope, list, is_fleet)).await?,
         };
         let verb = if self.context.request.is_watch() { "watch" } else { "list" };
         let permit = budget.admit(user, verb, scanned, Instant::now())?;
@@ -122,26 +123,32 @@ impl MirrorRead<'_> {
         }
     }
 
-    /// The number of Events that upstream scans for a read. `None` if they are many, and the user polls them.
-    async fn scanned_unless_polled(
+    /// The number of Events that upstream scans for a read. `None` if it should share a proof instead.
+    async fn scanned_unless_shared(
         &self,
         scope: &ReadScope,
-        user: User,
-        at: ResourceVersion,
+        list: &ListIntent,
+        is_fleet: bool,
     ) -> Option<usize> {
         if scope.interest.scope.is_one_object(self.mirror.spec().is_namespaced) {
-            return Some(1);
+            return (!is_fleet).then_some(1);
         }
-        let everything = Arc::new(Interest::all_of(Scope { namespace: scope.namespace.clone(), name: None }));
-        let count =
-            async |max| Some(self.mirror.shards().count_from(&everything, at, None, max).await.ok()?.objects);
-        let few = count(MAX_DIRECT_OBJECTS + 1).await?;
-        if few <= MAX_DIRECT_OBJECTS {
-            return Some(few);
+        let events = self.mirror.epoch()?.events_in(scope.namespace.as_ref()).await?;
+        let scan = Scan::of(list, !scope.interest.has_no_selector());
+        if is_fleet && scan.is_whole(events) {
+            return None;
         }
-        let Some(wait) = self.mirror.pollers().record(poller_key(user, scope)) else {
-            return count(usize::MAX).await;
+        if !scan.is_worth_a_proof(events) {
+            return Some(scan.cost(events));
+        }
+        let read = PollerRead {
+            poller: poller_key(self.user(), scope),
+            namespace: HASHER.hash_one(&scope.namespace),
+            events,
+            expects_event: self.mirror.has_advanced_within(RECENT_EVENT),
+            is_poll: is_poll(list),
         };
+        let Some(wait) = self.mirror.pollers().record(read) else { return Some(events) };
         self.wait.get_or_init(|| wait);
         None
     }

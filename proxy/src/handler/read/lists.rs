@@ -2,13 +2,10 @@
 
 use std::future::pending;
 use std::sync::Arc;
-use std::time::Duration;
 
-use http::StatusCode;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use weir_core::interest::{Interest, Scope};
 use weir_core::message::ObjectCount;
-use weir_core::mirror::Representation;
 use weir_core::options::{Freshness, ListAt, ListIntent, ListOptions, ListScope, PageLimit};
 use weir_core::{RequestTarget, Status};
 
@@ -28,8 +25,6 @@ const SHORT_PAGE_OBJECTS: u64 = 64;
 /// limiter passes only one at a time.
 const ONE_AT_A_TIME_OBJECTS: usize = 1_000;
 const ONE_AT_A_TIME_BYTES: u64 = 64 << 20;
-/// The wait for upstream to say whether it has compacted a revision. The mirror then serves the list.
-const COMPACTION_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl MirrorRead<'_> {
     /// Serves a list. If the proof times out and the fallback limiter is full, retries the mirror for 3 s.
@@ -39,6 +34,9 @@ impl MirrorRead<'_> {
         if !self.mirror.kind_facts().has_watch_cache {
             // Only a watch cache ignores the limit at `resourceVersion=0`.
             intent.limit = PageLimit::new(options.limit);
+        }
+        if let Some(at) = self.beyond_compaction(scope, &intent.at).await {
+            intent.at = at;
         }
         if let Some(permit) = self.direct_permit(scope, &intent).await {
             return Ok(Verdict::direct(permit));
@@ -91,14 +89,8 @@ impl MirrorRead<'_> {
     async fn check_compaction(&self, intent: &ListIntent) -> Option<FallbackPermit> {
         let at = exact_revision(&intent.at).filter(|at| self.mirror.compaction().may_be_compacted(*at))?;
         let permit = self.upstream_list_permit(ListSize::Object).ok()?;
-        let path = RequestTarget::from_escaped_path(self.context.parts.uri.path())
-            .with_param("limit", 1)
-            .with_exact_revision(at)
-            .to_string();
-        let accept = Representation::Metadata(self.mirror.spec().id.representation.format()).accept_list();
-        let probe = Box::pin(self.proxy.passthrough.get_as_client(self.context.parts, &path, &accept));
-        let response = timeout(COMPACTION_PROBE_TIMEOUT, probe).await.ok()?.ok()?;
-        (response.status() == StatusCode::GONE).then_some(permit)
+        let list = RequestTarget::from_escaped_path(self.context.parts.uri.path()).with_param("limit", 1);
+        self.is_compacted(list, at).await?.then_some(permit)
     }
 
     /// Serves the list from the mirror, or returns the reason to pass it through.

@@ -25,6 +25,8 @@ pub(crate) struct ProbeResponse {
     /// Whether the feed is behind the revision and a caller requested a catch-up.
     pub(crate) catches_up: bool,
     pub(crate) rejection: Option<ProbeRejection>,
+    /// The number of objects in the response.
+    pub(crate) objects: usize,
 }
 
 /// Upstream's rejection of a probe.
@@ -86,7 +88,8 @@ impl Probe {
         let ProbeTopic::Scope(scope, detail) = &self.topic else { return Ok(self.response(None)) };
         let expected_objects = requests.iter().filter_map(ProbeRequest::expected_objects).max();
         let content = scope::fetch(&self.connection, &self.spec, scope, *detail, expected_objects).await?;
-        let response = self.response(Some(content.revision()));
+        let response =
+            ProbeResponse { objects: content.entries().len(), ..self.response(Some(content.revision())) };
         if !content.is_whole() || content.revision() < self.frontier {
             return Ok(response);
         }
@@ -131,6 +134,7 @@ impl Probe {
             frontier: self.frontier,
             catches_up: false,
             rejection: None,
+            objects: 0,
         }
     }
 }

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use weir_core::ResourceVersion;
 use weir_sim::RequestFilter;
 use weir_tests::checker::{Item, Watch};
 
-use super::{EVENTS, MANY, items, report_to, start};
+use super::{EVENTS, MANY, items, loads, report_to, start};
 use crate::nodes::restarts::feed_node;
 use crate::oracle::Selection;
 use crate::stream::WatchStream;
@@ -61,14 +61,52 @@ async fn all_arrive_although_nothing_is_written_afterwards() {
 #[tokio::test(start_paused = true)]
 async fn a_later_event_saves_the_count() {
     let world = start(1312, Topology::OneProcess, |_| {}).await;
+    sleep(Duration::from_secs(1)).await;
     let (before, mark) = (world.head(), world.mark());
     let mut open = watch(&world, before).await;
     expire(&world, 100);
     sleep(Duration::from_millis(100)).await;
     report_to(&world.sim, 1);
     assert_changes(&world, &mut open, before, 101).await;
-    sleep(Duration::from_secs(1)).await;
+    sleep(Duration::from_secs(5)).await;
     assert_eq!(counts(&world, mark), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn single_deletions_are_counted_only_for_a_read_that_waits() {
+    let world = start(1317, Topology::OneProcess, |settings| settings.direct_reads = 0).await;
+    sleep(Duration::from_secs(1)).await;
+    let mark = world.mark();
+    for _ in 0..20 {
+        expire(&world, 1);
+        sleep(Duration::from_secs(1)).await;
+    }
+    assert_eq!(counts(&world, mark), 0);
+    let sent = Instant::now();
+    assert_eq!(items(&world.client.get(EVENTS).await.assert_mirrored()), MANY - 20);
+    assert_eq!((counts(&world, mark), sent.elapsed().as_millis() / 100), (2, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn all_arrive_although_etcd_is_compacted_at_once() {
+    for is_compacted_beyond in [false, true] {
+        let world = start(1318, Topology::OneProcess, |_| {}).await;
+        report_to(&world.sim, 1);
+        expire(&world, 7);
+        sleep(Duration::from_secs(5)).await;
+        let (before, mark) = (world.head(), world.mark());
+        let mut open = watch(&world, before).await;
+        expire(&world, 200);
+        if is_compacted_beyond {
+            world.touch_node();
+        }
+        sleep(Duration::from_millis(50)).await;
+        world.sim.compact();
+        for _ in 0..200 {
+            assert_eq!(open.change().await.version.rv, before.next());
+        }
+        assert_eq!(loads(&world, mark), 0);
+    }
 }
 
 #[tokio::test(start_paused = true)]
