@@ -1,6 +1,6 @@
 # The image of weir, for machines on which `make image` cannot run. In the root of the checkout:
 #   docker build --file deploy/Dockerfile --platform linux/amd64 --tag NAME:TAG .
-FROM docker.io/library/rust:1.95-slim-trixie AS build
+FROM docker.io/library/rust:1.100-slim-trixie AS build
 # The allocator is built with make; the C compiler is in the base.
 RUN apt-get update && apt-get install --yes --no-install-recommends make && rm -rf /var/lib/apt/lists/*
 WORKDIR /src

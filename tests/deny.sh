@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # cargo deny, built once for each version and kept outside the checkout.
 set -euo pipefail
-version=0.20.2
+version=0.22.3
 tools=${WEIR_TOOLS:-$HOME/.cache/weir-tools}/cargo-deny-$version
 if [ ! -x "$tools/bin/cargo-deny" ]; then
   echo "building cargo-deny $version"

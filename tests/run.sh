@@ -5,8 +5,8 @@ cd "$(dirname "$0")/.."
 
 missing=()
 need() { command -v "$1" > /dev/null || missing+=("$1 ($2)"); }
-need cargo "Rust 1.90 or later"
-need go "Go 1.26 or later"
+need cargo "Rust 1.100 or later"
+need go "Go 1.27 or later"
 need cc "a C compiler"
 need make "jemalloc's build runs it"
 if [ ${#missing[@]} -gt 0 ]; then

@@ -18,7 +18,7 @@ jobs:
     timeout-minutes: 60
     env:
       # The rust-version of Cargo.toml.
-      RUSTUP_TOOLCHAIN: "1.90"
+      RUSTUP_TOOLCHAIN: "1.100"
     steps:
       - uses: actions/checkout@v5
         with:

@@ -77,7 +77,7 @@ impl ServerPid {
     }
 
     fn name(self) -> String {
-        self.read("comm").map(|name| name.trim().to_owned()).unwrap_or_default()
+        self.read("comm").map_or_default(|name| name.trim().to_owned())
     }
 
     fn read(self, file: &str) -> Result<String, ProcessError> {

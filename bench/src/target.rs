@@ -169,7 +169,7 @@ impl Target {
     }
 
     fn new(url: &Uri, addresses: Arc<[SocketAddr]>, server: Server) -> Self {
-        let authority = url.authority().map(ToString::to_string).unwrap_or_default();
+        let authority = url.authority().map_or_default(ToString::to_string);
         let prefix = url.path().trim_end_matches('/').to_owned();
         Self { addresses, authority, prefix, server, identity: Identity::Own, meter: Arc::default() }
     }

@@ -17,9 +17,11 @@ static MALLOC_CONF: &[u8] = b"background_thread:true,dirty_decay_ms:2000,muzzy_d
     tcache_gc_incr_bytes:4194304,metadata_thp:auto\0";
 
 #[test]
+#[expect(unsafe_code, reason = "the crate has no wrapper for this option")]
 fn the_allocator_has_read_its_options() {
-    use tikv_jemalloc_ctl::{Access, AsName};
+    use tikv_jemalloc_ctl::{Access, Name};
 
-    let interval: usize = b"opt.tcache_gc_incr_bytes\0".name().read().unwrap();
-    assert_eq!(interval, 4 << 20);
+    // SAFETY: the option is a read-only size_t.
+    let interval = unsafe { Name::<usize>::from_c_str(c"opt.tcache_gc_incr_bytes") }.unwrap();
+    assert_eq!(interval.read().unwrap(), 4 << 20);
 }

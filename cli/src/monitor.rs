@@ -251,7 +251,7 @@ impl Monitor {
 
     fn sample(&self) -> Sample {
         let own = self.own_requests().iter().map(|own| own.requests).sum();
-        let counters = self.handler.get().map(|(observer, _)| Counters::of(observer)).unwrap_or_default();
+        let counters = self.handler.get().map_or_default(|(observer, _)| Counters::of(observer));
         let Requests { reads, hits, listed_upstream, passed, .. } = requests::sum(&counters, own);
         Sample {
             uptime_seconds: self.started.elapsed().as_millis() as f64 / 1e3,
@@ -264,7 +264,7 @@ impl Monitor {
     }
 
     fn own_requests(&self) -> Vec<OwnRequests> {
-        let mut sent = self.mirrors.get().map(|(_, upstream)| upstream.requests_sent()).unwrap_or_default();
+        let mut sent = self.mirrors.get().map_or_default(|(_, upstream)| upstream.requests_sent());
         sent.retain(|(purpose, requests)| *purpose != Purpose::Passed && *requests > 0);
         sent.sort_by_key(|(_, requests)| Reverse(*requests));
         sent.into_iter()

@@ -146,7 +146,7 @@ impl<'a> Resolver<'a> {
             }
             self.discover(upstream, &lower, outage).await;
         }
-        let discovered = self.discovered.as_ref().map(|catalog| catalog.find(&lower)).unwrap_or_default();
+        let discovered = self.discovered.as_ref().map_or_default(|catalog| catalog.find(&lower));
         let found = [discovered, built_in].into_iter().find(|matches| !matches.is_empty());
         found.ok_or_else(|| self.unknown(name))
     }
@@ -187,7 +187,7 @@ impl<'a> Resolver<'a> {
             }
         };
         let assumed = literal(&lower).filter(may_exist);
-        let missing = self.discovered.as_ref().map(|catalog| catalog.missing.clone()).unwrap_or_default();
+        let missing = self.discovered.as_ref().map_or_default(|catalog| catalog.missing.clone());
         UnknownName { name: name.to_owned(), suggestion, failure: self.failure.clone(), missing, assumed }
     }
 }

@@ -6,7 +6,7 @@ use crate::Arguments;
 
 /// The example lines of a command that run weir, split into words, without a redirection or a pipe.
 fn examples(command: &Command) -> Vec<Vec<String>> {
-    let text = command.get_after_help().map(ToString::to_string).unwrap_or_default().replace("\\\n", " ");
+    let text = command.get_after_help().map_or_default(ToString::to_string).replace("\\\n", " ");
     let lines = text.lines().map(str::trim).filter(|line| line.starts_with("weir "));
     let words = |line: &str| -> Vec<String> {
         let own = line.split_whitespace().take_while(|word| !["|", ">", "&", "#"].contains(word));

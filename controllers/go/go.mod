@@ -1,6 +1,6 @@
 module weir.dev/controllers
 
-go 1.26.0
+go 1.27.0
 
 // These are the oldest versions that work: ListOptions has ShardSelector since 0.36. A program chooses its own.
 require (

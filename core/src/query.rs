@@ -95,7 +95,7 @@ impl Query {
 
     fn decode(&mut self, text: &str) -> Range<usize> {
         let spaced = if text.contains('+') { Cow::from(text.replace('+', " ")) } else { Cow::from(text) };
-        let bytes: SmallVec<[u8; 128]> = percent_encoding::percent_decode_str(&spaced).collect();
+        let bytes: SmallVec<u8, 128> = percent_encoding::percent_decode_str(&spaced).collect();
         let decoded = String::from_utf8_lossy(&bytes);
         self.has_invalid_utf8 |= matches!(decoded, Cow::Owned(_));
         self.append(&decoded)

@@ -180,8 +180,7 @@ impl RequestInfo {
         if self.name.is_empty() && self.verb == Verb::Get {
             self.verb = if query.get("watch").is_some_and(is_true) { Verb::Watch } else { Verb::List };
             // If the options are invalid, kube-apiserver keeps only `watch`.
-            let selector =
-                ListOptions::decode(query).map(|options| options.field_selector).unwrap_or_default();
+            let selector = ListOptions::decode(query).map_or_default(|options| options.field_selector);
             let name = selector.exact("metadata.name").filter(|name| is_path_segment(name));
             self.name = name.unwrap_or_default().to_owned();
         }
@@ -211,7 +210,7 @@ fn special_verb<'p, 'a>(parts: &'p [&'a str]) -> Result<(Option<Verb>, &'p [&'a 
 }
 
 /// Splits a path into segments, ignoring leading and trailing slashes.
-fn split(path: &str) -> SmallVec<[&str; 8]> {
+fn split(path: &str) -> SmallVec<&str, 8> {
     let path = path.trim_matches('/');
     if path.is_empty() { SmallVec::new() } else { path.split('/').collect() }
 }

@@ -38,7 +38,7 @@ impl Buf for BufList {
     }
 
     fn chunk(&self) -> &[u8] {
-        self.parts.front().map(Bytes::as_ref).unwrap_or_default()
+        self.parts.front().map_or_default(Bytes::as_ref)
     }
 
     fn advance(&mut self, mut count: usize) {

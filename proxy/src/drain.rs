@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use fnv::FnvHashMap;
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;

@@ -210,7 +210,7 @@ impl Merges {
         let mut outputs = Vec::new();
         for node in nodes {
             let state = self.nodes.get_mut(node);
-            let failed_logs = state.map(|state| std::mem::take(&mut state.failed_logs)).unwrap_or_default();
+            let failed_logs = state.map_or_default(|state| std::mem::take(&mut state.failed_logs));
             outputs =
                 failed_logs.into_iter().fold(outputs, |outputs, (id, _)| self.send_requests(id, outputs));
         }

@@ -78,7 +78,7 @@ impl Readers {
     }
 
     pub(crate) fn of(&self, id: &MirrorId) -> Demand {
-        self.0.lock().current().peek(id).map(OfMirror::demand).unwrap_or_default()
+        self.0.lock().current().peek(id).map_or_default(OfMirror::demand)
     }
 
     /// The mirrors that have readers.

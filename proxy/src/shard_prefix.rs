@@ -74,7 +74,7 @@ impl ShardPrefix {
         let (index, count) = parse_part(segments.next().unwrap_or_default())?;
         let remaining = segments.next();
         let text = path[..path.len() - remaining.map_or(0, |remaining| remaining.len() + 1)].to_owned();
-        let query = parts.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+        let query = parts.uri.query().map_or_default(|query| format!("?{query}"));
         let uri = format!("/{}{query}", remaining.unwrap_or_default()).parse::<Uri>();
         parts.uri = uri.map_err(|_| malformed("the rest is not a valid path"))?;
         Ok(Some(Self { text, names, index, count }))

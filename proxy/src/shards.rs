@@ -195,8 +195,8 @@ impl Shards {
     }
 
     /// The latest history, and the replicas in it. `None` unless every shard has one.
-    fn latest_replicas(&self) -> Option<(History, SmallVec<[ReplicaStatus; 4]>)> {
-        let mut statuses: SmallVec<[ReplicaStatus; 4]> =
+    fn latest_replicas(&self) -> Option<(History, SmallVec<ReplicaStatus, 4>)> {
+        let mut statuses: SmallVec<ReplicaStatus, 4> =
             self.inner.links.load().values().filter_map(Link::status).collect();
         let history = statuses.iter().map(|status| status.history).max()?;
         if self.only_history.is_some_and(|only| only != history) {

@@ -232,7 +232,7 @@ impl FeedRegistry {
 
     /// The reports on the feeds that this node's stores follow, wherever they run.
     pub(crate) fn followed_reports(&self) -> FollowedReports {
-        self.replicas.as_ref().map(|replicas| replicas.followed_reports()).unwrap_or_default()
+        self.replicas.as_ref().map_or_default(|replicas| replicas.followed_reports())
     }
 
     /// The report on the feed of one mirror.

@@ -148,7 +148,7 @@ impl Store {
 
     /// The store's object, event and byte counts.
     pub fn stats(&self) -> StoreStats {
-        self.content.as_ref().map(StoreContent::stats).unwrap_or_default()
+        self.content.as_ref().map_or_default(StoreContent::stats)
     }
 
     /// The accounted bytes of the lists that are staged but not yet installed.

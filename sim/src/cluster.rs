@@ -52,7 +52,7 @@ pub enum Record {
 }
 
 /// A simulated cluster.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub struct Cluster {
     config: ClusterConfig,
     catalog: Catalog,

@@ -2,10 +2,10 @@
 //! reproducible as long as calls happen in the same order.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// A deterministic random number generator.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub struct Seed(StdRng);
 
 impl Seed {

@@ -2,8 +2,6 @@
 //!
 //! tests/real/nodes runs this program as a routed pod.
 
-#![expect(clippy::print_stdout, clippy::print_stderr, reason = "the test reads the log of the pod")]
-
 use std::pin::pin;
 
 use futures_util::StreamExt;

@@ -28,10 +28,9 @@ use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
 use weir_sharding::{Member, Options};
 
-/// jemalloc counts the heap without unsafe code.
 #[cfg(target_os = "linux")]
 #[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+static ALLOCATOR: weir_tests::heap::Jemalloc = weir_tests::heap::Jemalloc;
 
 /// Tells the reconciler's writes from any that the library might send.
 const FIELD_MANAGER: &str = "reconciler";
@@ -182,8 +181,7 @@ fn emit(line: &Value) {
 
 #[cfg(target_os = "linux")]
 fn heap_bytes() -> anyhow::Result<usize> {
-    tikv_jemalloc_ctl::epoch::advance()?;
-    Ok(tikv_jemalloc_ctl::stats::allocated::read()?)
+    Ok(weir_tests::heap::allocated_bytes()?)
 }
 
 #[cfg(not(target_os = "linux"))]

@@ -2,4 +2,6 @@
 //! model of upstream that drives the synchronous types.
 
 pub mod checker;
+#[cfg(all(feature = "jemalloc", target_os = "linux"))]
+pub mod heap;
 pub mod model;

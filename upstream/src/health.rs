@@ -204,7 +204,7 @@ impl Health {
 
 impl ClientPath {
     fn passthrough(&self, now: Instant) -> Passthrough {
-        let failed_for = self.failed_at.map(|at| now - at).unwrap_or_default();
+        let failed_for = self.failed_at.map_or_default(|at| now - at);
         if failed_for.max(self.contact.unanswered_for(now)) >= LOST_AFTER {
             Passthrough::Lost
         } else if self.failed_at.is_some() || self.contact.unanswered_since.is_some() {

@@ -288,7 +288,7 @@ impl Transport {
             "" => path.clone(),
             // The root maps to the base path, without a trailing slash.
             base if path.path() == "/" => {
-                let query = path.query().map(|query| format!("?{query}")).unwrap_or_default();
+                let query = path.query().map_or_default(|query| format!("?{query}"));
                 PathAndQuery::from_maybe_shared(format!("{base}{query}"))?
             }
             base => PathAndQuery::from_maybe_shared(format!("{base}{path}"))?,

@@ -130,7 +130,7 @@ impl ExpectedState {
 
     /// The last known revision of an object, or zero.
     pub(crate) fn last_version(&self, key: &ObjectKey) -> ResourceVersion {
-        self.objects.get(key).map(|history| history.version_at(self.newest)).unwrap_or_default()
+        self.objects.get(key).map_or_default(|history| history.version_at(self.newest))
     }
 
     /// Number of objects.

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _, distr::Alphanumeric};
+use rand::{RngExt as _, SeedableRng as _, distr::Alphanumeric};
 use serde_json::{Value, json};
 use weir_core::ObjectKey;
 

@@ -105,7 +105,7 @@ fn chance(agreeing: usize, rounds: usize) -> f64 {
 #[cfg(test)]
 mod tests {
     use rand::rngs::SmallRng;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
     use crate::latency::Percentiles;

@@ -88,7 +88,7 @@ impl WatchSpec {
     }
 
     fn read<T: Default>(&self, read: impl FnOnce(&ExpectedState) -> T) -> T {
-        self.writer().map(|writer| writer.with_expected(read)).unwrap_or_default()
+        self.writer().map_or_default(|writer| writer.with_expected(read))
     }
 
     /// The newest revision that is known to exist.
@@ -100,7 +100,7 @@ impl WatchSpec {
     pub(super) fn last_write(&self, after: ResourceVersion) -> ResourceVersion {
         self.read(|expected| {
             let last = expected.writes(after, expected.newest()).rfind(|(_, write)| write.is_in(&self.scope));
-            last.map(|(rv, _)| rv).unwrap_or_default()
+            last.map_or_default(|(rv, _)| rv)
         })
     }
 

@@ -60,7 +60,7 @@ impl PhaseStats {
 
     /// The error for a start that took longer than `limit`. `count` is the number of its watchers, if that is known.
     pub(crate) fn sync_timeout(&self, count: Option<usize>, limit: Duration) -> RunError {
-        let of = count.map(|count| format!(" of {count}")).unwrap_or_default();
+        let of = count.map_or_default(|count| format!(" of {count}"));
         let mut parts =
             vec![format!("only {}{of} watches were in sync after {} s", self.reads.count(), limit.as_secs())];
         parts.extend(

@@ -56,9 +56,7 @@ impl LimitArguments {
     /// The client limits of a process with this memory limit in bytes.
     pub(crate) fn client_limiter(&self, memory_limit: Option<u64>) -> ClientLimiter {
         match self.client_limits {
-            Switch::On => {
-                ClientLimiter::new(memory_limit.map(ClientLimits::for_memory_limit).unwrap_or_default())
-            }
+            Switch::On => ClientLimiter::new(memory_limit.map_or_default(ClientLimits::for_memory_limit)),
             Switch::Off => ClientLimiter::unlimited(),
         }
     }

@@ -132,7 +132,7 @@ pub(crate) async fn doctor(arguments: DoctorArguments) -> Result<(), CliError> {
     report.add("configuration", configuration);
 
     let own = upstream.as_ref().and_then(Upstream::client_certificate);
-    let upstream_ca = upstream.as_ref().map(Upstream::ca_pem).unwrap_or_default();
+    let upstream_ca = upstream.as_ref().map_or_default(Upstream::ca_pem);
     let mut certificate_checks =
         Files { own, upstream_ca, tls: &listen.tls, peers, server_names: &server_name }.check();
     let (mut local_checks, mut routing_checks, mut node_checks) = (Vec::new(), Vec::new(), Vec::new());

@@ -43,7 +43,7 @@ struct Discovered {
 
 impl Discovered {
     fn find(&self, name: &str) -> Vec<GroupResource> {
-        self.catalog.as_ref().map(|catalog| find(catalog, name)).unwrap_or_default()
+        self.catalog.as_ref().map_or_default(|catalog| find(catalog, name))
     }
 }
 

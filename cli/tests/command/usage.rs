@@ -148,7 +148,7 @@ fn completion_has_a_script_for_other_shells_and_lists_them() {
 fn version_flag_prints_the_package_version() {
     let output = weir(&["--version"]).output().unwrap();
     let commit = option_env!("WEIR_COMMIT").and_then(|commit| commit.get(..8));
-    let commit = commit.map(|commit| format!(" ({commit})")).unwrap_or_default();
+    let commit = commit.map_or_default(|commit| format!(" ({commit})"));
     let expected = format!("weir {}{commit}\n", env!("CARGO_PKG_VERSION"));
     assert_eq!(String::from_utf8(output.stdout).unwrap(), expected);
 }

@@ -45,7 +45,7 @@ impl LeaseApi {
             .method(method)
             .uri(format!("/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases{suffix}"))
             .header(http::header::CONTENT_TYPE, content_type)
-            .body(body.map(|body| body.to_string().into_bytes()).unwrap_or_default())
+            .body(body.map_or_default(|body| body.to_string().into_bytes()))
             .map_err(kube::Error::HttpError)?;
         match tokio::time::timeout(self.timeout, self.client.request::<Object>(request)).await {
             Ok(response) => response.map(|object| object.metadata),

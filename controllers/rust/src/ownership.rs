@@ -361,7 +361,7 @@ impl Ownership {
         if inner.state.is_past_deadline(&self.times, self.now()) {
             return false;
         }
-        let owned = lease.members.get(inner.state.name).map(|own| own.slots).unwrap_or_default();
+        let owned = lease.members.get(inner.state.name).map_or_default(|own| own.slots);
         self.own(&mut inner, owned);
         inner.is_ready = true;
         inner.state.former = None;

@@ -154,7 +154,7 @@ impl Row<'_> {
         }
         let fields = selectable_fields(spec, object, &scanned)?;
         let cells = cells.join(",");
-        let conditions = self.conditions.map(|all| format!(r#""conditions":{all},"#)).unwrap_or_default();
+        let conditions = self.conditions.map_or_default(|all| format!(r#""conditions":{all},"#));
         Ok(format!("{{{fields}\n\"cells\":[{cells}],{conditions}\n{METADATA_KEY}{metadata}}}").into_bytes())
     }
 }

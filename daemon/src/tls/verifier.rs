@@ -1,6 +1,6 @@
 //! Lets rustls verify the other side of a handshake by the rules of [`super::chain`].
 
-use std::{path::Path, sync::Arc, time::SystemTime};
+use std::{path::Path, sync::Arc};
 
 use jiff::Timestamp;
 use rustls::{
@@ -57,11 +57,8 @@ impl Verifier {
     }
 
     fn verify(&self, chain: Chain<'_>, purpose: Purpose, time: UnixTime) -> Result<(), CertificateError> {
-        let unix = |at: Timestamp| {
-            UnixTime::since_unix_epoch(
-                SystemTime::from(at).duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default(),
-            )
-        };
+        let unix =
+            |at: Timestamp| UnixTime::since_unix_epoch(at.as_duration().try_into().unwrap_or_default());
         chain.verify(&self.0, purpose, time).map(drop).map_err(|error| match error {
             ChainError::Expired(at) => CertificateError::ExpiredContext { time, not_after: unix(at) },
             ChainError::NotYetValid(at) => {

@@ -205,7 +205,7 @@ impl<'de> Visitor<'de> for Walk<'_> {
                 Key::User => {
                     let User { username, extra } = field(&mut map)?;
                     event.user = username;
-                    event.user_extra = extra.map(|extra| extra.get().to_owned()).unwrap_or_default();
+                    event.user_extra = extra.map_or_default(|extra| extra.get().to_owned());
                 }
                 Key::SourceIps => event.source_ips = field(&mut map)?,
                 Key::UserAgent => event.user_agent = field(&mut map)?,

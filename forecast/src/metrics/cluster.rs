@@ -51,7 +51,7 @@ pub async fn scrape_round(
     earlier: Option<&[Scrape]>,
     start: Instant,
 ) -> Result<Vec<Scrape>, FetchError> {
-    let mut round = earlier.map(Round::after).unwrap_or_default();
+    let mut round = earlier.map_or_default(Round::after);
     let deadline = Instant::now() + ROUND_TIMEOUT;
     let mut last_error = None;
     while !round.is_complete() && Instant::now() < deadline {

@@ -16,8 +16,8 @@ pub fn render(forecast: &Forecast) -> String {
         "\nWORK\tCPU TIME".to_owned(),
     ];
     for row in &forecast.cpu {
-        let resource = row.resource.as_ref().map(|resource| format!(" of {resource}")).unwrap_or_default();
-        let group = row.group.as_ref().map(|group| format!(".{group}")).unwrap_or_default();
+        let resource = row.resource.as_ref().map_or_default(|resource| format!(" of {resource}"));
+        let group = row.group.as_ref().map_or_default(|group| format!(".{group}"));
         lines.push(format!("{}{resource}{group}\t{:.0}%", row.work, row.share * 100.0));
     }
     lines.extend([

@@ -186,9 +186,7 @@ async fn respond_twice(listener: &TcpListener) -> std::io::Result<()> {
         socket.read_exact(&mut vec![0; u32::from_be_bytes([0, a, b, c]) as usize]).await?;
         if kind == HEADERS {
             let stream = u32::from_be_bytes(id);
-            socket
-                .write_all(&[ok(stream), stream.checked_sub(4).map(ok).unwrap_or_default()].concat())
-                .await?;
+            socket.write_all(&[ok(stream), stream.checked_sub(4).map_or_default(ok)].concat()).await?;
         }
     }
 }

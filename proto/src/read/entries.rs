@@ -35,7 +35,7 @@ impl From<&EntryChunk> for wire::EntryChunk {
         };
         Self {
             entries: entries.iter().map(entry).collect(),
-            next: next.as_ref().map(ObjectKey::to_string).unwrap_or_default(),
+            next: next.as_ref().map_or_default(ObjectKey::to_string),
             is_last: next.is_none(),
         }
     }

@@ -110,7 +110,7 @@ impl TryFrom<wire::Windows> for Windows {
                 source: SourceId(entry.source),
                 window: entry.window.map(Window::try_from).transpose()?,
                 history: History::new(entry.history),
-                writer: entry.writer.map(ContentRelease::from).unwrap_or_default(),
+                writer: entry.writer.map_or_default(ContentRelease::from),
             })
         };
         Ok(Self { slots: slots(windows.slots)?, mirrors: convert_all(windows.mirrors, convert)? })

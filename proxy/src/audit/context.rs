@@ -58,7 +58,7 @@ impl AuditContext {
         if self.is_watch && response.status.is_success() {
             self.log(Stage::ResponseStarted);
         }
-        if let Ok(id) = HeaderValue::from_str(&self.event.audit_id) {
+        if let Ok(id) = HeaderValue::from_bytes(self.event.audit_id.as_bytes()) {
             response.headers.insert(AUDIT_ID, id);
         }
     }

@@ -105,7 +105,7 @@ impl Event {
             level: "Metadata",
             audit_id,
             stage: Stage::ResponseStarted,
-            request_uri: parts.uri.path_and_query().map(ToString::to_string).unwrap_or_default(),
+            request_uri: parts.uri.path_and_query().map_or_default(ToString::to_string),
             verb: info.verb.to_string(),
             user,
             source_ips: source_ips(&parts.headers, peer),

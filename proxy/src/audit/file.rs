@@ -231,7 +231,7 @@ fn stem(path: &Path) -> String {
 }
 
 fn extension(path: &Path) -> String {
-    path.extension().map(|extension| format!(".{}", extension.to_string_lossy())).unwrap_or_default()
+    path.extension().map_or_default(|extension| format!(".{}", extension.to_string_lossy()))
 }
 
 /// The rotated files, oldest first.

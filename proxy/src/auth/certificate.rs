@@ -150,7 +150,7 @@ impl CertificateUser {
         let implicit_group = (!is_classified).then_some(AUTHENTICATED);
         let identity = Identity {
             username: name.to_owned(),
-            uid: uid.map(str::to_owned).unwrap_or_default(),
+            uid: uid.map_or_default(str::to_owned),
             groups: organizations.into_iter().chain(implicit_group).map(str::to_owned).collect(),
             extra: BTreeMap::from([(CREDENTIAL_ID.to_owned(), vec![credential])]),
         };
@@ -276,7 +276,8 @@ mod tests {
             ("v4.channel.k8s.io", false),
         ] {
             let request = http::Request::builder().header("connection", "keep-alive, Upgrade");
-            let request = request.header(UPGRADE, "WebSocket").header(SEC_WEBSOCKET_PROTOCOL, protocols);
+            let request =
+                request.header(UPGRADE, "WebSocket").header(SEC_WEBSOCKET_PROTOCOL, protocols.as_bytes());
             let mut parts = request.body(()).unwrap().into_parts().0;
             assert_eq!(has_token(&parts), expected, "{protocols}");
             parts.version = http::Version::HTTP_10;

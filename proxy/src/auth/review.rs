@@ -178,7 +178,7 @@ pub(super) fn is_from_gateway(response: &ReviewResponse) -> bool {
 /// The review's reason, empty if it has none. `None` if it exceeds `MAX_REASON_BYTES`.
 pub(super) fn reason(response: &ReviewResponse) -> Option<Arc<str>> {
     let body: Result<ReviewBody, _> = serde_json::from_slice(&response.body);
-    let reason = body.map(|body| body.status.reason).unwrap_or_default();
+    let reason = body.map_or_default(|body| body.status.reason);
     (reason.len() <= MAX_REASON_BYTES).then(|| reason.into())
 }
 

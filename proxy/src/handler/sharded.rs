@@ -190,7 +190,7 @@ impl Proxy {
         let reason = pass.reason();
         let is_deletion = parts.method == Method::DELETE && reason != PassReason::Upgrade;
         let may_select = is_deletion || (parts.method == Method::GET && reason == PassReason::Upgrade);
-        let query = parts.uri.query().filter(|_| may_select).map(Query::parse).unwrap_or_default();
+        let query = parts.uri.query().filter(|_| may_select).map_or_default(Query::parse);
         if query.get("shardSelector").is_none_or(str::is_empty) {
             return Outcome::pass(pass);
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::Instant;
 use weir_core::interest::{Interest, Scope};
 use weir_core::options::{Freshness, ListOptions, WatchIntent, WatchTimeout};

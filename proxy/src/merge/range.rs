@@ -208,7 +208,7 @@ impl Range {
         statement: Statement<InterestEvent>,
     ) -> Vec<InterestEvent> {
         self.complete_log(from);
-        self.progress.take(statement).map(Iterator::collect).unwrap_or_default()
+        self.progress.take(statement).map_or_default(Iterator::collect)
     }
 
     /// Applies the held live events as one interval once the position has reached `at`.
@@ -304,6 +304,6 @@ impl Range {
             return Vec::new();
         }
         let Ok(statement) = Statement::new(LOCAL_SOURCE, after, to, events) else { return Vec::new() };
-        self.progress.take(statement).map(Iterator::collect).unwrap_or_default()
+        self.progress.take(statement).map_or_default(Iterator::collect)
     }
 }

@@ -331,7 +331,7 @@ impl Mirrors {
 
     /// A mirror's health by the liveness rule. A mirror that has not started counts as live.
     pub(crate) fn health(&self, id: &MirrorId) -> Health {
-        self.running.get(id).map(|entry| *entry.health.borrow()).unwrap_or_default()
+        self.running.get(id).map_or_default(|entry| *entry.health.borrow())
     }
 
     /// Resolves when a mirror is stale, or has ended.

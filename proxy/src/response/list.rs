@@ -233,7 +233,7 @@ impl ListStream {
             return Ok(Some(gzip::block::stored(&head.into())));
         }
         let mut encode = |objects: &[Arc<Object>]| {
-            let mut chunk = self.head.take().map(Segments::from).unwrap_or_default();
+            let mut chunk = self.head.take().map_or_default(Segments::from);
             let Some(json) = &mut self.json else {
                 protobuf::push_items(objects, &mut chunk);
                 return chunk;
@@ -263,7 +263,7 @@ impl ListStream {
         if self.declared_bytes.is_some_and(|bytes| bytes > 0) {
             return Err(ListBodyError::LengthMismatch);
         }
-        let mut chunk = self.head.take().map(Segments::from).unwrap_or_default();
+        let mut chunk = self.head.take().map_or_default(Segments::from);
         if let Some(json) = &self.json {
             json.end(self.has_sent_items, &mut chunk);
         }

@@ -76,7 +76,7 @@ fn is_lost(upstream: &Upstream) -> bool {
 
 fn checks(upstream: &Upstream, tls: Option<&ClientTls>) -> Vec<Check> {
     let is_reachable = upstream.has_responded() && !is_lost(upstream);
-    let chain = tls.map(ClientTls::serving_chain).unwrap_or_default();
+    let chain = tls.map_or_default(ClientTls::serving_chain);
     let leaf = chain.first().and_then(|leaf| Certificate::parse(leaf));
     let is_valid =
         leaf.is_none_or(|leaf| (leaf.not_before()..=leaf.not_after()).contains(&SystemTime::now()));

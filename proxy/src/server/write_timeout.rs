@@ -333,7 +333,7 @@ impl Body for TimedBody {
             BodyKind::Streamed { tracked, .. } => {
                 let tracked = tracked.lock();
                 let body = tracked.body.as_ref().filter(|_| tracked.ready.is_none());
-                body.map(ProxyBody::size_hint).unwrap_or_default()
+                body.map_or_default(ProxyBody::size_hint)
             }
         }
     }

@@ -97,9 +97,9 @@ impl Shards {
     }
 
     /// A shard's replicas: first those that have most of `revisions`, and among them a local one, then the fastest.
-    fn replicas(&self, slots: &SlotSet, revisions: &RangeInclusive<ResourceVersion>) -> SmallVec<[Link; 2]> {
+    fn replicas(&self, slots: &SlotSet, revisions: &RangeInclusive<ResourceVersion>) -> SmallVec<Link, 2> {
         let links = self.inner.links.load();
-        let mut replicas: SmallVec<[Link; 2]> =
+        let mut replicas: SmallVec<Link, 2> =
             links.values().filter(|link| link.serves(slots)).cloned().collect();
         if replicas.len() > 1 {
             // A local replica's window is short, so its `TooOld` must not hide a node's passing failure.

@@ -15,7 +15,7 @@ pub struct Threshold {
 }
 
 /// The times of the latest reads that a [`Threshold`] has recorded, oldest first.
-pub(super) type ReadTimes = SmallVec<[Instant; 2]>;
+pub(super) type ReadTimes = SmallVec<Instant, 2>;
 
 impl Threshold {
     /// The lowest steady rate that has `count` reads in each period.

@@ -63,10 +63,11 @@ fn read(text: &str) -> Result<Value, ScanError> {
 }
 
 fn events(text: &str) -> Result<Vec<(Event<'_>, Span)>, ScanError> {
-    let is_content =
-        |event: &Event<'_>| event.is_node() || matches!(event, Event::SequenceEnd | Event::MappingEnd);
+    let is_content = |event: &Event<'_>| {
+        event.is_node() || matches!(event, Event::SequenceEnd { .. } | Event::MappingEnd { .. })
+    };
     Parser::new_from_str(text)
-        .take_while(|result| !matches!(result, Ok((Event::DocumentEnd, _))))
+        .take_while(|result| !matches!(result, Ok((Event::DocumentEnd { .. }, _))))
         .filter(|result| !matches!(result, Ok((event, _)) if !is_content(event)))
         .collect()
 }
@@ -90,15 +91,15 @@ impl Reader<'_> {
             return Err(error("too deep or too large"));
         }
         match event {
-            Event::Scalar(text, style, _, tag) => {
+            Event::Scalar { value: text, style, tag, .. } => {
                 scalar(text, *style, tag.as_deref()).map(Some).map_err(error)
             }
-            Event::SequenceStart(..) => {
+            Event::SequenceStart { .. } => {
                 std::iter::from_fn(|| self.value(depth + 1).transpose()).collect::<Result<_, _>>().map(Some)
             }
-            Event::MappingStart(..) => self.mapping(depth + 1).map(Some),
-            Event::Alias(id) => {
-                let anchor = *self.anchors.get(id).ok_or_else(|| error("unknown anchor"))?;
+            Event::MappingStart { .. } => self.mapping(depth + 1).map(Some),
+            Event::Alias { anchor_id, .. } => {
+                let anchor = *self.anchors.get(anchor_id).ok_or_else(|| error("unknown anchor"))?;
                 let next = std::mem::replace(&mut self.next, anchor);
                 let value = self.value(depth + 1);
                 self.next = next;
@@ -116,7 +117,7 @@ impl Reader<'_> {
         {
             let error = |message: &str| Err(ScanError::new(span.start, message));
             let value = self.value(depth)?.unwrap_or_default();
-            if event.scalar() == Some(("<<", ScalarStyle::Plain)) {
+            if matches!(event.scalar(), Some(("<<", ScalarStyle::Plain { .. }))) {
                 let sources = if let Value::Array(sources) = value { sources } else { vec![value] };
                 for source in sources.into_iter().rev() {
                     let Value::Object(source) = source else { return error("only mappings can be merged") };
@@ -147,7 +148,7 @@ fn scalar(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Result<Value, &'
             | ("null", value @ Value::Null) => Ok(value),
             _ => Err("the value does not fit its tag"),
         },
-        _ if tag.is_none() && style == ScalarStyle::Plain => plain(text),
+        _ if tag.is_none() && matches!(style, ScalarStyle::Plain { .. }) => plain(text),
         _ => Ok(text.into()),
     }
 }

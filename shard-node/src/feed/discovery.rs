@@ -291,7 +291,7 @@ async fn custom_fields(
     let crd = request::ignore_not_found(request::get_json(connection, &crd_path(resource)).await)?;
     Ok(crd.map(|crd: Crd| {
         let version = crd.spec.versions.into_iter().find(|version| *version.name == *resource.version);
-        let fields = version.map(|version| version.selectable_fields).unwrap_or_default();
+        let fields = version.map_or_default(|version| version.selectable_fields);
         CustomFields { is_namespaced, json_paths: fields.into_iter().map(|field| field.json_path).collect() }
     }))
 }

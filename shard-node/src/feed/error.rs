@@ -86,7 +86,7 @@ impl ReadError {
     pub(super) fn retry_after(&self) -> Duration {
         match self {
             Self::Watch(error) => error.retry_after(),
-            _ => self.request_error().map(RequestError::retry_after).unwrap_or_default(),
+            _ => self.request_error().map_or_default(RequestError::retry_after),
         }
     }
 

@@ -166,7 +166,7 @@ impl Drop for OpenWatch<'_> {
 impl HealthState {
     /// How long ago the open watch last worked; `None` if there is none, or it has not worked yet.
     fn since_open_watch_worked(&self) -> Option<Duration> {
-        let silence = self.connection.as_deref().map(Connection::unresponsive_for).unwrap_or_default();
+        let silence = self.connection.as_deref().map_or_default(Connection::unresponsive_for);
         let stall = self.held_since.stalled_for().unwrap_or_default();
         (self.works_from? + silence <= Instant::now()).then_some(silence.max(stall))
     }

@@ -23,7 +23,7 @@ impl Replicas for NodeReplicas {
     fn checksums(&self, query: &ChecksumQuery) -> Vec<BoxFuture<'static, Option<ReplicaChecksum>>> {
         let Some(host) = self.0.upgrade() else { return Vec::new() };
         let own = host.hosted(&query.mirror).map(|hosted| LocalReplica(hosted.cell.clone()));
-        let mut requests = own.map(|own| own.checksums(query)).unwrap_or_default();
+        let mut requests = own.map_or_default(|own| own.checksums(query));
         for address in host.nodes.others() {
             requests.push(remote_checksum(host.nodes.clone(), address, query.clone()).boxed());
         }
@@ -31,7 +31,7 @@ impl Replicas for NodeReplicas {
     }
 
     fn followed_reports(&self) -> FollowedReports {
-        self.0.upgrade().map(|host| host.followed_reports()).unwrap_or_default()
+        self.0.upgrade().map_or_default(|host| host.followed_reports())
     }
 
     fn lacks_memory(&self, id: &weir_core::MirrorId) -> bool {

@@ -15,7 +15,7 @@ struct Version {
 
 /// The versions of one key.
 #[derive(Debug, Default)]
-pub(super) struct VersionChain(SmallVec<[Version; 1]>);
+pub(super) struct VersionChain(SmallVec<Version, 1>);
 
 impl VersionChain {
     pub(super) fn new(object: Arc<Object>) -> Self {
@@ -40,7 +40,7 @@ impl VersionChain {
     }
 
     /// Removes and returns the versions older than `rv`.
-    pub(super) fn drop_before(&mut self, rv: ResourceVersion) -> SmallVec<[Arc<Object>; 1]> {
+    pub(super) fn drop_before(&mut self, rv: ResourceVersion) -> SmallVec<Arc<Object>, 1> {
         let keep = self.0.iter().take_while(|version| version.rv >= rv).count();
         let dropped = self.0.drain(keep..).filter_map(|version| version.object).collect();
         self.0.shrink_to_fit();

@@ -4,7 +4,7 @@
 //! A change can affect an interest only if it has a term of each of the interest's clauses. The reverse does not
 //! hold, so callers still match whatever they find.
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use weir_core::interest::Interest;
 use weir_core::selector::{FieldTarget, FieldTerm, LabelOperator, LabelRequirement};
 use weir_core::{Object, fnv1a64, mix};
@@ -19,7 +19,7 @@ const MAX_VALUES: usize = 8;
 pub(crate) struct TermHash(pub(super) u64);
 
 /// Terms of which a matching object has at least one.
-pub(crate) type Clause = SmallVec<[TermHash; 1]>;
+pub(crate) type Clause = SmallVec<TermHash, 1>;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Term<'a> {
@@ -33,10 +33,10 @@ enum Term<'a> {
 
 /// The distinct terms of both versions of an object. The previous version counts because an object that leaves a
 /// selector causes a DELETED event.
-pub(crate) fn terms_of_change(previous: Option<&Object>, current: &Object) -> SmallVec<[TermHash; 32]> {
+pub(crate) fn terms_of_change(previous: Option<&Object>, current: &Object) -> SmallVec<TermHash, 32> {
     // Most changes leave all terms alone, and comparing is cheaper than hashing.
     let previous = previous.filter(|previous| terms_of(previous).ne(terms_of(current)));
-    let mut terms: SmallVec<_> =
+    let mut terms: SmallVec<TermHash, 32> =
         previous.into_iter().chain([current]).flat_map(terms_of).map(Term::hash).collect();
     terms.sort_unstable();
     terms.dedup();
@@ -92,6 +92,6 @@ impl Term<'_> {
     }
 
     fn clause(self) -> Clause {
-        smallvec![self.hash()]
+        Clause::from([self.hash()])
     }
 }

@@ -61,9 +61,9 @@ async fn serve(sim: Sim, id: InstanceId, request: Request<Incoming>) -> Response
     let mut entry = RequestLine {
         instance: id,
         verb: attributes.verb().to_owned(),
-        uri: parts.uri.path_and_query().map(ToString::to_string).unwrap_or_default(),
+        uri: parts.uri.path_and_query().map_or_default(ToString::to_string),
         user_agent: header(USER_AGENT).unwrap_or_default().to_owned(),
-        user: user.as_ref().map(|user| user.name.clone()).unwrap_or_default(),
+        user: user.as_ref().map_or_default(|user| user.name.clone()),
         code: 0,
     };
     if parts.headers.contains_key(http::header::ACCEPT_ENCODING) {

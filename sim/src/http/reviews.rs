@@ -80,7 +80,7 @@ fn subject_access_review(request: &AuthorizedRequest) -> Result<Node, Status> {
     access_review(request, "SubjectAccessReview", |spec| {
         let texts =
             |node: &Node| node.elements().iter().filter_map(Node::as_text).map(str::to_owned).collect();
-        let groups: Vec<String> = spec.get("groups").map(texts).unwrap_or_default();
+        let groups: Vec<String> = spec.get("groups").map_or_default(texts);
         let name = spec.text_at(&["user"]).unwrap_or_default();
         if name.is_empty() && groups.is_empty() {
             return Err(missing_subject());

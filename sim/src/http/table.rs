@@ -48,7 +48,7 @@ pub(super) fn of_one(pod: &Node, included: Node) -> Node {
 /// The row of `pod`, with `included` as its object.
 pub(super) fn row(pod: &Node, included: Node) -> Node {
     let text = |path: &[&str]| pod.text_at(path).unwrap_or("<none>").to_owned();
-    let elements = |path: &[&str]| pod.at(path).map(Node::elements).unwrap_or_default();
+    let elements = |path: &[&str]| pod.at(path).map_or_default(Node::elements);
     let statuses = elements(&["status", "containerStatuses"]);
     let ready = statuses.iter().filter(|status| status.get("ready") == Some(&Node::Bool(true))).count();
     let restarts = statuses.iter().filter_map(|status| match status.get("restartCount")? {

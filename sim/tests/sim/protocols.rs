@@ -80,7 +80,10 @@ async fn serves_with_the_given_tls_config() {
     let key = rcgen::generate_simple_self_signed(["sim".to_owned()]).unwrap();
     let certificate = key.cert.der().clone();
     let private = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.signing_key.serialize_der()));
-    let mut server = ServerConfig::builder()
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let mut server = ServerConfig::builder_with_provider(Arc::clone(&provider))
+        .with_safe_default_protocol_versions()
+        .unwrap()
         .with_no_client_auth()
         .with_single_cert(vec![certificate.clone()], private)
         .unwrap();
@@ -90,7 +93,11 @@ async fn serves_with_the_given_tls_config() {
     let handle = fixture.sim.serve(0, listen).await.unwrap();
     let mut roots = RootCertStore::empty();
     roots.add(certificate).unwrap();
-    let mut client = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+    let mut client = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_root_certificates(roots)
+        .with_no_client_auth();
     client.alpn_protocols = vec![b"h2".to_vec()];
     let stream = TcpStream::connect(handle.addr()).await.unwrap();
     let name = ServerName::try_from("sim").unwrap();

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use weir_core::message::{InterestEvent, LogRequest, ShardReadError, SnapshotRequest, SnapshotStart};

@@ -1,7 +1,7 @@
 //! Fault injection: expired feeds, broken sessions, crashed nodes, nodes that hang, refuse or relist alone,
 //! and restores of upstream from a backup.
 
-use rand::Rng;
+use rand::RngExt;
 use weir_core::ResourceVersion;
 use weir_core::message::{FeedMessage, ListChunk, ListId};
 use weir_tests::model::Upstream;
@@ -22,7 +22,7 @@ impl World {
         match self.rng.random_range(0..24) {
             0 => self.feeds[feed].reconnect(),
             1 => self.feeds[feed].relist(),
-            2 => self.compacted = self.histories.last().map(Upstream::revision).unwrap_or_default(),
+            2 => self.compacted = self.histories.last().map_or_default(Upstream::revision),
             3..6 => self.shards[ordinal].switch_feed(feed, &mut self.feeds, &mut self.coverage),
             6 | 7 if self.settings.is_restored => self.restore(),
             8..11 | 20..24 if self.shards[ordinal].is_local => self.drop_local_store(ordinal),

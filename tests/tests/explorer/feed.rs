@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use weir_core::message::{Change, FeedMessage, ListChunk, ListId};
 use weir_core::statement::{Statement, whole_revisions};

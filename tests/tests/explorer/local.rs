@@ -1,7 +1,7 @@
 //! A local replica: one more store for each shard, which the merges prefer. It is copied from a node, reads one
 //! feed passively, and is dropped at random and whenever that feed cannot continue. All proxies share it here.
 
-use rand::Rng;
+use rand::RngExt;
 use weir_core::message::ToNode;
 use weir_proxy::{Merges, Output};
 use weir_shard_node::{ResumePosition, RingPoll};

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use weir_core::message::SnapshotRequest;
 use weir_core::{History, ResourceVersion};
 use weir_proxy::{Action, Lag, Schedule, Situation, Step};

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use weir_core::interest::Interest;
 use weir_core::message::{FromNode, InterestEvent, LogRequest, ShardReadError, ToNode};

@@ -58,7 +58,7 @@ impl World {
 
     /// Checks that all shards and open clients are complete, and disconnects the clients.
     pub(crate) fn check_open_clients(&mut self) {
-        let revision = self.histories.last().map(Upstream::revision).unwrap_or_default();
+        let revision = self.histories.last().map_or_default(Upstream::revision);
         for shard in self.shards.iter().filter(|shard| !shard.is_unloaded_local()) {
             let window = shard.node.window().expect("every shard has content at the end");
             assert_eq!(window.frontier, revision, "every shard is complete at the end");
@@ -96,7 +96,7 @@ impl World {
     pub(crate) fn check_cleanup(&mut self) {
         self.run_to_quiescence();
         self.check();
-        let revision = self.histories.last().map(Upstream::revision).unwrap_or_default();
+        let revision = self.histories.last().map_or_default(Upstream::revision);
         for proxy in &self.proxies {
             assert!(proxy.merges.is_empty() && proxy.hubs.is_empty() && !proxy.has_log_requests());
             assert!(proxy.merges.unavailable_shards().is_empty(), "every shard has a node at the end");

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use weir_core::message::Credit;
 use weir_core::{SlotSet, WindowBounds};

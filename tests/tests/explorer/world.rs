@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use weir_core::message::FromNode;
 use weir_core::{History, ResourceVersion, SlotSet};
 use weir_shard_node::Outgoing;

@@ -73,7 +73,7 @@ struct WatcherTask {
 
 impl WatcherLog {
     fn position(&self) -> ResourceVersion {
-        self.rounds.last().map(|(_, watch)| watch.position()).unwrap_or_default()
+        self.rounds.last().map_or_default(|(_, watch)| watch.position())
     }
 
     /// The number of events received.

@@ -87,7 +87,7 @@ impl Credentials {
         };
         let anonymous = tls_config(settings).map_err(LoadError::credentials)?;
         let pair = key_pair(&user).map_err(LoadError::credentials)?;
-        let chain = pair.as_ref().map(|pair| pair.cert.clone()).unwrap_or_default();
+        let chain = pair.as_ref().map_or_default(|pair| pair.cert.clone());
         let mut own = anonymous.clone();
         if let Some(pair) = pair {
             own.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(pair));
@@ -101,7 +101,7 @@ impl Credentials {
             anonymous: Arc::new(anonymous),
             anonymous_http1: Arc::new(anonymous_http1),
             trust: Fingerprint::default().with(settings.is_insecure).with(ca.map(|ca| &ca.bytes)),
-            ca_pem: ca.map(|ca| ca.bytes.clone()).unwrap_or_default(),
+            ca_pem: ca.map_or_default(|ca| ca.bytes.clone()),
             user: settings.user.clone(),
             chain,
             has_header_credential: user.token.is_some()
@@ -185,7 +185,9 @@ fn tls_config(settings: &Settings) -> Result<ClientConfig, BoxError> {
 fn header_source(user: &AuthInfo) -> Result<HeaderSource, LoadError> {
     // kube panics on a token that is not a header value.
     if user.token.as_ref().is_some_and(|token| HeaderValue::from_str(token.expose_secret()).is_err()) {
-        return Err(LoadError::credentials("the token has a line break or a control character; remove it"));
+        return Err(LoadError::credentials(
+            "the token has a line break or another character that is not printable ASCII; remove it",
+        ));
     }
     let mut config = Config::new(Uri::default());
     config.auth_info = user.clone();

@@ -20,6 +20,6 @@ impl Upstream {
 
     /// The front-proxy certificate.
     pub fn front_proxy_chain(&self) -> Vec<CertificateDer<'static>> {
-        self.credentials().front_proxy().map(|proxy| proxy.key_pair().cert.clone()).unwrap_or_default()
+        self.credentials().front_proxy().map_or_default(|proxy| proxy.key_pair().cert.clone())
     }
 }

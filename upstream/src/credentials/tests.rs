@@ -226,7 +226,7 @@ async fn unusable_settings_are_rejected_with_a_clear_message() {
         let origin = Origin::Kubeconfig { path: Some(file.path.clone()), context: None };
         let options = UpstreamOptions { origin, urls: Vec::new() };
         let error = Upstream::load(options, &lifecycle).await.unwrap_err();
-        let message = format!("{error}: {}", error.source().map(ToString::to_string).unwrap_or_default());
+        let message = format!("{error}: {}", error.source().map_or_default(ToString::to_string));
         assert!(message.starts_with(expected), "{message}");
     }
     let origin = Origin::Kubeconfig { path: Some("/nonexistent/config".into()), context: None };

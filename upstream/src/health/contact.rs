@@ -47,6 +47,6 @@ impl Contact {
     /// How long probes have got no response. Zero if the last probe has expired.
     pub(super) fn unanswered_for(&self, now: Instant) -> Duration {
         let has_expired = self.last_probe.is_some_and(|at| now - at >= EXPIRY);
-        self.unanswered_since.filter(|_| !has_expired).map(|since| now - since).unwrap_or_default()
+        self.unanswered_since.filter(|_| !has_expired).map_or_default(|since| now - since)
     }
 }

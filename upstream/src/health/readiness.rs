@@ -88,7 +88,7 @@ impl ReadinessRecord {
 
     /// The time from the first to the last of the failures in a row.
     pub(super) fn failing_for(&self) -> Duration {
-        self.failures.map(|(first, last)| last - first).unwrap_or_default()
+        self.failures.map_or_default(|(first, last)| last - first)
     }
 }
 

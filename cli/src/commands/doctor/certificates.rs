@@ -41,10 +41,10 @@ impl Files<'_> {
             ListenerCertificate::Files { certificate, .. } => read(&certificate),
             ListenerCertificate::SelfSigned { .. } | ListenerCertificate::Loopback => Vec::new(),
         };
-        let front_proxy = self.tls.front_proxy().map(|files| read(&files.certificate)).unwrap_or_default();
-        let client_cas = self.tls.client_ca_file.as_deref().map(read).unwrap_or_default();
-        let peer = self.peers.as_ref().map(|files| read(&files.certificate)).unwrap_or_default();
-        let peer_cas = self.peers.as_ref().map(|files| read(&files.ca)).unwrap_or_default();
+        let front_proxy = self.tls.front_proxy().map_or_default(|files| read(&files.certificate));
+        let client_cas = self.tls.client_ca_file.as_deref().map_or_default(read);
+        let peer = self.peers.as_ref().map_or_default(|files| read(&files.certificate));
+        let peer_cas = self.peers.as_ref().map_or_default(|files| read(&files.ca));
         let periods = [
             ("weir's client certificate", Validity::of_chain(self.own.as_slice(), now)),
             ("the apiserver's CA", Validity::of_bundle(&parse(&self.upstream_ca), now)),
@@ -177,7 +177,7 @@ mod tests {
     }
 
     fn at(day: &str) -> SystemTime {
-        format!("{day}T00:00:00Z").parse::<Timestamp>().unwrap().into()
+        format!("{day}T00:00:00Z").parse::<Timestamp>().unwrap().try_into().unwrap()
     }
 
     #[test]

@@ -60,7 +60,7 @@ impl Chart {
         let services = cluster.list(&format!("/api/v1{}/services", scope(cluster)), OF_WEIR).await?;
         for service in services.iter().filter(|service| objects::name(service) == missing::SERVICE) {
             self.is_installed = true;
-            let workloads = releases.get(objects::namespace(service)).map(Vec::as_slice).unwrap_or_default();
+            let workloads = releases.get(objects::namespace(service)).map_or_default(Vec::as_slice);
             self.checks.extend(missing::check(service, workloads));
         }
         if !self.is_installed {
@@ -74,7 +74,7 @@ impl Chart {
 
 /// The part of a list's path that keeps a doctor in a pod to its own namespace.
 fn scope(cluster: &Cluster<'_>) -> String {
-    cluster.release_namespace().map(|name| format!("/namespaces/{name}")).unwrap_or_default()
+    cluster.release_namespace().map_or_default(|name| format!("/namespaces/{name}"))
 }
 
 /// The workloads by namespace, which holds one release.
@@ -97,7 +97,7 @@ async fn warning_events(cluster: &Cluster<'_>, namespace: &str) -> Vec<Value> {
     let mut warnings = Vec::new();
     let keep = |event: &Value| warnings.extend((event["type"] == "Warning").then(|| event.clone()));
     let listed = cluster.for_each(&format!("/api/v1/namespaces/{namespace}/events"), "", keep).await;
-    listed.map(|()| warnings).unwrap_or_default()
+    listed.map_or_default(|()| warnings)
 }
 
 /// The way to apply the release of an object again, with the tool that installed it.

@@ -149,7 +149,7 @@ impl Display for Check {
         if let Some(remedy) = &self.remedy {
             writeln!(f, "    remedy: {remedy}")?;
         }
-        let rule = self.rule.as_ref().map(ToString::to_string).unwrap_or_default();
+        let rule = self.rule.as_ref().map_or_default(ToString::to_string);
         rule.lines().try_for_each(|line| writeln!(f, "    {}", printable(&line)))
     }
 }

@@ -84,7 +84,7 @@ impl Routing<'_> {
         let path = format!("{SLICES}/default/endpointslices");
         let slices = self.cluster.list(&path, "kubernetes.io/service-name%3Dkubernetes").await?;
         let apiservers = fallback::apiserver_addresses(&slices, install.preferred.is_ipv4());
-        let held = slice.as_ref().map(fallback::fallback_addresses).unwrap_or_default();
+        let held = slice.as_ref().map_or_default(fallback::fallback_addresses);
         // A stale address may belong to another host by now.
         let handshakes = held.intersection(&apiservers).map(|&address| async move {
             (address, Box::pin(self.cluster.upstream.connect_by_service_name(address)).await)

@@ -59,8 +59,9 @@ impl Replica {
         let any = Config::default().any_semantic().streaming_lists();
         let (maps, changed_maps) =
             member.primary(Api::<ConfigMap>::namespaced(client(server), "web"), any).unwrap();
+        // Without a timeout, only a new list starts a watch.
         let (_, changed_secrets) =
-            member.owned(Api::<Secret>::all(client(server)), Config::default()).unwrap();
+            member.owned(Api::<Secret>::all(client(server)), Config::default().timeout(0)).unwrap();
         let gate = Box::new(member.gate(never_ends::<ConfigMap>));
         let (stop, stopped) = oneshot::channel();
         let running = member.clone();

@@ -108,8 +108,7 @@ impl WatchGrants {
             read.is_some()
         });
         let eligible = keys.len();
-        let evaluation =
-            authentication.identity.as_deref().map(|user| allows(user, &reads)).unwrap_or_default();
+        let evaluation = authentication.identity.as_deref().map_or_default(|user| allows(user, &reads));
         let mut results = evaluation.allowed.into_iter();
         let mut others: Vec<_> = keys.extract_if(.., |_| results.next() != Some(true)).collect();
         let mut allowed = keys;

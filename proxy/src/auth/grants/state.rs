@@ -287,7 +287,7 @@ impl State {
 
     /// Revokes all of a caller's grants. Returns the number of watches ended.
     pub(super) fn remove_caller(&mut self, caller_key: CallerKey) -> usize {
-        let keys = self.callers.get(&caller_key).map(|grants| grants.keys.clone()).unwrap_or_default();
+        let keys = self.callers.get(&caller_key).map_or_default(|grants| grants.keys.clone());
         let ended = keys.into_iter().filter_map(|key| self.remove(key));
         ended.map(|shared| shared.watches.len()).sum()
     }

@@ -189,7 +189,7 @@ impl RbacObject<'_> {
     pub(in crate::auth) fn into_entry(self, kind: RbacKind) -> RbacEntry {
         let key = RbacKey::new(kind, &self.metadata.key());
         let content = if kind.is_role() {
-            let rules = self.rules.map(RawValue::get).unwrap_or_default();
+            let rules = self.rules.map_or_default(RawValue::get);
             Content::Role(Role { rules: Rules::parse(rules), hash: HASHER.hash_one(rules), since: 0 })
         } else {
             Content::Binding(self.binding(kind))

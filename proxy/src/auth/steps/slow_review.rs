@@ -54,9 +54,10 @@ impl Authorizer {
             let is_passable = self.upstream.responds_after(slow.after).await || !self.decisions.has(key);
             if is_passable && self.limiter.are_reviews_slow(slow.after) {
                 slow.queued.notify_one();
-                return pending().await;
+                break;
             }
         }
+        pending().await
     }
 
     /// Runs a review, and notifies `slow` if it takes long. With a permit, which bounds their number, it goes on when

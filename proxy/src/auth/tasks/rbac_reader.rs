@@ -132,7 +132,7 @@ impl RbacReader {
         let mut backoff = Backoff::costly();
         // The shortest delay is only for a connection that has worked for a while.
         backoff.next_delay();
-        for attempt in self.first_instance.. {
+        for attempt in self.first_instance..=usize::MAX {
             let started_at = Instant::now();
             let Err(error) = self.run_connection(attempt).await;
             Retried::Authorization.failed("RBAC watches", &error);
@@ -367,7 +367,7 @@ async fn get(connection: &Connection, path: &str, accept: &'static str) -> Resul
         status => {
             let (head, body) = response.into_parts();
             let body = tokio::time::timeout(PAGE_TIMEOUT, Limited::new(body, MAX_BYTES).collect()).await;
-            let body = body.ok().and_then(Result::ok).map(Collected::to_bytes).unwrap_or_default();
+            let body = body.ok().and_then(Result::ok).map_or_default(Collected::to_bytes);
             let is_gateway = connection.is_gateway_refusal(status, &head.headers, &body);
             Err(if is_gateway { ReadError::Gateway(status) } else { ReadError::Status(status) })
         }

@@ -62,7 +62,7 @@ impl Rechecks {
         let mut rounds = tokio::time::interval(self.grants().limits().min_interval.max(MIN_INTERVAL));
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut was_blind = false;
-        for round in 0_u64.. {
+        for round in 0..=u64::MAX {
             rounds.tick().await;
             let upstream = &self.authorizer.upstream;
             let is_outage = upstream.is_suspect() || upstream.is_restarting();

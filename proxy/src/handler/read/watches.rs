@@ -98,7 +98,7 @@ impl MirrorRead<'_> {
                     return Verdict::admitted(Pass::TooOld, permit);
                 }
                 let from = options.resource_version.parse().unwrap_or_default();
-                let floor = self.mirror.window().map(|window| window.floor).unwrap_or_default();
+                let floor = self.mirror.window().map_or_default(|window| window.floor);
                 (watch::error(self.mirror.spec(), &Status::watch_too_old(from, floor)), None)
             }
             WatchOutcome::Pass(pass) => {

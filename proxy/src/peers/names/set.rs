@@ -153,7 +153,7 @@ impl NameSet {
     pub(super) fn on_event(&mut self, key: &ObjectKey) -> Vec<OpenId> {
         self.used += 1;
         let name = self.names.get(key).filter(|name| name.state == NameState::Present);
-        name.map(|name| name.ids.clone()).unwrap_or_default()
+        name.map_or_default(|name| name.ids.clone())
     }
 
     /// Takes the credit to return, once at least half is used.

@@ -155,7 +155,7 @@ impl EventBatch {
         };
         match read() {
             Ok(ErrorStatus { code, message, details }) => {
-                let seconds = details.map(|details| details.retry_after_seconds).unwrap_or_default();
+                let seconds = details.map_or_default(|details| details.retry_after_seconds);
                 let retry_after =
                     Duration::from_secs(u64::try_from(seconds).unwrap_or_default()).min(MAX_RETRY_AFTER);
                 WatchError::Ended { code: u16::try_from(code).unwrap_or_default(), message, retry_after }

@@ -139,7 +139,7 @@ impl ActiveFeed {
             ignores_lag: !self.is_streaming || due.elapsed() > MAX_CHECK_DELAY,
             is_staying: due < follower.stays_until,
             slots: follower.cell.slots(),
-            position: (store.history, store.window.map(|window| window.frontier).unwrap_or_default()),
+            position: (store.history, store.window.map_or_default(|window| window.frontier)),
             source: store.source,
             others: &follower.nodes.stores(&follower.mirror),
         })

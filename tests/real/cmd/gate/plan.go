@@ -108,7 +108,7 @@ var gatePlans = []plan{
 	{name: "ruff", command: []string{"tests/ruff.sh"}, needs: []*tool{python}},
 	{name: "shellcheck", command: []string{"tests/shellcheck.sh"}, needs: []*tool{git, shellcheck}},
 	{name: "javascript", command: []string{"tests/javascript.sh"}, needs: []*tool{git, npm}},
-	{name: "macos", seconds: 230, command: []string{"tests/macos.sh"}, needs: []*tool{minimumRust}},
+	{name: "macos", seconds: 230, command: []string{"tests/macos.sh"}, needs: []*tool{macOSTarget}},
 	{name: "make-test", alone: true},
 	{name: "browser", rust: "command", seconds: 30, only: browserTests + " " + heapMetricTest, ignored: true, needs: []*tool{browser}},
 }
@@ -170,7 +170,7 @@ var longPlans = []plan{
 	{name: "rust/tests/nodes", rust: simulated, seconds: 171, skip: oneProcessTests, env: []string{overNodes, noReplicas}},
 	{name: "rust/tests/nodes-replicas", rust: simulated, seconds: 236, skip: oneProcessTests, env: []string{overNodes, allReplicas}},
 	{name: "rust/tests/explorer", rust: "explorer", seconds: 202, env: []string{"WEIR_SEEDS=20000"}},
-	{name: "arm64", command: []string{"tests/arm64.sh"}, needs: []*tool{minimumRust, arm64Tools}},
+	{name: "arm64", command: []string{"tests/arm64.sh"}, needs: []*tool{arm64Target, arm64Tools}},
 	// Analysing these few lines means analysing all of Kubernetes.
 	{name: "vet-programs", seconds: 300, command: []string{
 		"go", "-C", "tests/real", "vet", "-tags", "built",

@@ -27,6 +27,12 @@ type tool struct {
 // hasConda is the probe for an installer of conda-forge's packages.
 const hasConda = `command -v "${WEIR_CONDA:-micromamba}"`
 
+// The version is that of .python-version. Airflow has no build for Python 3.15.
+const (
+	hasPython  = "python3 -c 'import ensurepip, sys; assert sys.version_info >= (3, 14)'"
+	pythonHint = "install Python 3.14, with its module venv"
+)
+
 var (
 	helm       = &tool{name: "Helm", pinned: []string{"tests/tools/build.sh", "helm"}, isOnPath: true}
 	prometheus = &tool{name: "Prometheus", pinned: []string{"tests/tools/build.sh", "prometheus", "promtool"}, isOnPath: true}
@@ -45,12 +51,11 @@ var (
 		name: "Chromium", probe: "command -v chromium || command -v chromium-browser || command -v google-chrome", debian: "chromium",
 	}
 	python = &tool{
-		name: "the Python client", probe: "python3 -c 'import ensurepip, sys; assert sys.version_info >= (3, 10)'", debian: "python3-venv",
+		name: "the Python client", probe: hasPython, hint: pythonHint,
 		pinned: []string{"tests/real/internal/python/install.sh"},
 	}
 	airflow = &tool{
-		name: "Airflow", probe: "python3 -c 'import ensurepip, sys; assert sys.version_info >= (3, 11)'", debian: "python3-venv",
-		hint:   "install Python 3.11 or later, with its module venv",
+		name: "Airflow", probe: hasPython, hint: pythonHint,
 		pinned: []string{"tests/real/internal/python/install.sh", "tests/real/airflow/requirements.txt"},
 	}
 	namespaces = &tool{
@@ -65,11 +70,9 @@ var (
 		hint:   "install micromamba, or export WEIR_CONDA=conda",
 		pinned: []string{"tests/real/install-oldest.sh"},
 	}
-	minimumRust = &tool{
-		name: "the oldest supported Rust", probe: hasConda + " || command -v rustup", hint: "install rustup or micromamba",
-		pinned: []string{"tests/minimum-rust.sh", "--version"},
-	}
-	arm64Tools = &tool{
+	macOSTarget = rustTarget("aarch64-apple-darwin")
+	arm64Target = rustTarget("aarch64-unknown-linux-gnu")
+	arm64Tools  = &tool{
 		name:   "gcc and qemu for arm64",
 		probe:  "command -v qemu-aarch64 && command -v python3 && echo '#include <stdio.h>' | aarch64-linux-gnu-gcc -E -",
 		debian: "gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user python3",
@@ -83,6 +86,14 @@ var (
 		hint: "run as root on Debian 12 with micromamba, maven and iproute2, or see WEIR_CLUSTER in tests/real/README.md",
 	}
 )
+
+// rustTarget is Rust's standard library for another platform.
+func rustTarget(triple string) *tool {
+	return &tool{
+		name: "Rust for " + triple, probe: "command -v rustup", hint: "install Rust with rustup",
+		pinned: []string{"rustup", "target", "add", triple},
+	}
+}
 
 // remedy is what a person must do if the gate cannot install the tool.
 func (t *tool) remedy() string { return cmp.Or(t.hint, "sudo apt-get install "+t.debian) }

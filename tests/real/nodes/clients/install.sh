@@ -16,7 +16,7 @@ if [ ! -e "$out/complete" ]; then
   {
     mvn --quiet --batch-mode org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies -DoutputDirectory=jars
     "${WEIR_CONDA:-micromamba}" create --yes --quiet --prefix "$out/conda" --override-channels --channel conda-forge \
-      python=3.13.16 pip nodejs=24.16.0 openjdk=21.0.10
+      python=3.15.1 pip nodejs=26.10.0 openjdk=25.0.2
     PATH=$out/conda/bin:$PATH
     pip install --quiet --disable-pip-version-check --root-user-action ignore --no-compile --no-deps --requirement "$requirements"
     npm ci --ignore-scripts --no-audit --no-fund

@@ -20,8 +20,7 @@ impl Settings {
     /// Starts the audit sinks, and returns them with the policy.
     pub(super) fn audit(&self, directory: &Directory, lifecycle: &Lifecycle) -> (Audit, AuditPolicy) {
         let only = |name| NamedResources::Only([GroupResource::parse(name)].into());
-        let audited =
-            AuditPolicy { named: self.audited.map(only).unwrap_or_default(), default: self.default_audit };
+        let audited = AuditPolicy { named: self.audited.map_or_default(only), default: self.default_audit };
         let path = log_in(directory);
         std::fs::create_dir(path.parent().expect("it is in a directory of its own")).unwrap();
         let (sink, source) = Sink::new("file");
