@@ -50,7 +50,7 @@ struct Driver<'a> {
 /// Has its one permit taken while a read waits for upstream's part of a comparison of Events.
 ///
 /// The read's timeout waits for that. A comparison is slow when the apiserver is, and passing all its reads through would give
-/// that apiserver as many further lists of the same size. The comparison has timeouts of its own.
+/// that apiserver as many further lists of the same size. The handler bounds the whole wait.
 pub(super) struct AwaitedComparison(Semaphore);
 
 impl Default for AwaitedComparison {

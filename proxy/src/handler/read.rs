@@ -132,7 +132,17 @@ impl MirrorRead<'_> {
             biased;
             verdict = read => verdict,
             verdict = self.pass_without_memory(&scope) => Ok(verdict),
+            () = self.until_comparison_is_late(), if !self.mirror.kind_facts().has_watch_cache => {
+                Ok(Verdict::free(Pass::Freshness))
+            }
         }
+    }
+
+    /// A read of Events waits for a comparison beyond the proof's timeout. That ends when the mirror turns stale, since its feed
+    /// then sends none, or after half of the read's time, so that upstream can still respond.
+    async fn until_comparison_is_late(&self) {
+        let half = self.context.time_left().min(REQUEST_TIMEOUT) / 2;
+        let _ = tokio::time::timeout(half, self.proxy.mirrors.until_stale(&self.mirror.spec().id)).await;
     }
 
     async fn get(&self, key: &ObjectKey) -> Result<Verdict, Status> {

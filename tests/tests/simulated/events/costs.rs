@@ -162,3 +162,19 @@ async fn reads_wait_for_a_slow_comparison_and_a_proxy_fetches_it_once() {
         );
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_read_stops_waiting_for_a_comparison_after_half_of_its_time() {
+    let world = start_with(1348, Topology::OneProcess, 1_000).await;
+    let poll_at_once = async || {
+        let open = async |job| world.client.open(&format!("{}&timeout=8s", of_job(job))).await;
+        join_all((0..40).map(open)).await
+    };
+    poll_at_once().await;
+    world.touch_node();
+    let lists = RequestFilter::both("list", world.sim.resource("events").unwrap());
+    (0..2).for_each(|index| world.sim.instance(index).throttle_only(lists.clone(), Some(5_000)));
+    let sent = tokio::time::Instant::now();
+    assert!(poll_at_once().await.iter().all(|list| list.code == 200));
+    assert_eq!(sent.elapsed().as_secs(), 4);
+}
