@@ -179,6 +179,10 @@ impl NewestChange {
         spec: &MirrorSpec,
         revision: ResourceVersion,
     ) -> Result<bool, RequestError> {
+        // A name that is not UTF-8 has lost bytes in the key, so upstream would not find it.
+        if self.key.name().contains(char::REPLACEMENT_CHARACTER) {
+            return Ok(false);
+        }
         let namespace = spec.is_namespaced.then(|| self.key.namespace());
         let path = RequestTarget::collection(&spec.id.resource, namespace)
             .with_name_selector(self.key.name())

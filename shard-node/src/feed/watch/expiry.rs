@@ -8,10 +8,10 @@
 //! at R, which differ by R's deletions.
 //!
 //! An operator who deletes Events to shrink etcd compacts it next. The Events before R then follow from a count at the watch's
-//! start and from its events since. If R is compacted too, a count of the present stands for it.
+//! start and from its events since. If R is compacted too, a count of the present stands for it. That number is too low if an
+//! Event has been created since, so it is trusted only while the watch is silent.
 
 use std::future::pending;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,6 +37,7 @@ pub(super) struct Expiry {
     spec: Arc<MirrorSpec>,
     /// Deletions of one revision.
     held: Vec<Change>,
+    pushed_at: Instant,
     /// How many that revision has.
     expected: Expected,
     /// The revision of the latest probe, for which a read may wait.
@@ -54,8 +55,10 @@ enum Expected {
     Unknown,
     PausedUntil(Instant),
     Counting(BoxFuture<'static, Result<Self, RequestError>>),
-    /// The numbers of deletions that complete the revision.
-    Counted(RangeInclusive<usize>),
+    /// The number of deletions that complete the revision.
+    Counted(usize),
+    /// The same number, unless an Event has changed since the revision. That change then completes it.
+    Estimated(usize),
 }
 
 impl Expiry {
@@ -64,6 +67,7 @@ impl Expiry {
             connection,
             spec,
             held: Vec::new(),
+            pushed_at: Instant::now(),
             expected: Expected::Unknown,
             awaited: ResourceVersion::ZERO,
             first_count: None,
@@ -95,6 +99,7 @@ impl Expiry {
     /// Takes the watch's next changes, of which so many are creations, and returns those whose revisions are complete.
     pub(super) fn push(&mut self, changes: Vec<Change>, added: usize) -> Vec<Change> {
         let before = self.revision();
+        self.pushed_at = Instant::now();
         self.added += added;
         self.held.extend(changes);
         let open = self.held.last().filter(|last| last.kind == ChangeKind::Delete).map(|last| last.rv);
@@ -136,8 +141,12 @@ impl Expiry {
             self.expected = Expected::Unknown;
             self.expected = counted?;
         }
-        if !matches!(&self.expected, Expected::Counted(deletions) if deletions.contains(&self.held.len())) {
-            return pending().await;
+        match self.expected {
+            Expected::Counted(deletions) if self.held.len() >= deletions => {}
+            Expected::Estimated(deletions) if self.held.len() == deletions => {
+                sleep_until(self.pushed_at + PAUSE).await;
+            }
+            _ => return pending().await,
         }
         self.expected = Expected::Unknown;
         Ok(self.release(self.held.len()))
@@ -187,15 +196,16 @@ async fn count_deletions(
     known_before: Option<usize>,
 ) -> Result<Expected, RequestError> {
     let count = |at| count(connection, &spec.id.resource, at);
-    match tokio::try_join!(count(Some(at.previous())), count(Some(at))) {
-        Ok((Some(before), Some(after))) => Ok(Expected::Counted(before.saturating_sub(after)..=usize::MAX)),
-        Ok(_) => Ok(Expected::Unknown),
-        Err(error) if error.code() == Some(410) => {
-            // If an Event has changed since, this number is wrong, but that change completes the revision.
-            let now = count(None).await?;
-            let deletions = known_before.zip(now).and_then(|(before, now)| before.checked_sub(now));
-            Ok(deletions.map_or(Expected::Unknown, |deletions| Expected::Counted(deletions..=deletions)))
-        }
-        Err(error) => Err(error),
-    }
+    let is_compacted = |error: &RequestError| error.code() == Some(410);
+    let (before, after) = tokio::join!(count(Some(at.previous())), count(Some(at)));
+    let before = match before {
+        Err(error) if is_compacted(&error) => known_before,
+        before => before?,
+    };
+    let deletions = |after: Option<usize>| Some(before?.saturating_sub(after?));
+    let expected = match after {
+        Err(error) if is_compacted(&error) => deletions(count(None).await?).map(Expected::Estimated),
+        after => deletions(after?).map(Expected::Counted),
+    };
+    Ok(expected.unwrap_or(Expected::Unknown))
 }
