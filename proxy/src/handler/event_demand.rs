@@ -3,14 +3,12 @@
 //! Only the frequency of reads is counted before authorization, so that a read costs no review while no mirror is likely. A
 //! namespace is counted with its reader's credentials, because a proxy of shard nodes need not have the permission itself.
 
-use std::num::NonZeroUsize;
+use std::collections::HashMap;
 use std::sync::Arc;
 
-use http::StatusCode;
 use http::header::USER_AGENT;
 use http::request::Parts;
 use http_body_util::{BodyExt, Limited};
-use lru::LruCache;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 use weir_core::mirror::{Format, Representation};
@@ -22,12 +20,12 @@ use super::{Proxy, RequestContext};
 use crate::mirror::upstream_count::{FirstPage, count_all};
 use crate::passthrough::Passthrough;
 
-/// Events have two groups and a few encodings. A client can name any version, so the least recently read is evicted.
-const MAX_MIRRORS: NonZeroUsize = NonZeroUsize::new(32).expect("not zero");
+/// The only version of Events. Anyone can name others, so they get no entry.
+const VERSION: &str = "v1";
 
-/// The demand for each mirror of Events that has not started.
-#[derive(Debug)]
-pub(super) struct EventDemand(Mutex<LruCache<MirrorId, MirrorDemand>>);
+/// The demand for each mirror of Events that has not started. Events have two groups and a few encodings.
+#[derive(Debug, Default)]
+pub(super) struct EventDemand(Mutex<HashMap<MirrorId, MirrorDemand>>);
 
 #[derive(Debug, Default)]
 struct MirrorDemand {
@@ -36,15 +34,9 @@ struct MirrorDemand {
     watches: Arc<()>,
 }
 
-impl Default for EventDemand {
-    fn default() -> Self {
-        Self(Mutex::new(LruCache::sparse(MAX_MIRRORS)))
-    }
-}
-
 impl EventDemand {
     fn with<T>(&self, id: &MirrorId, read: impl FnOnce(&MirrorDemand) -> T) -> T {
-        read(self.0.lock().get_or_insert_ref(id, MirrorDemand::default))
+        read(self.0.lock().entry(id.clone()).or_default())
     }
 
     fn has_many_watches(&self, id: &MirrorId) -> bool {
@@ -55,14 +47,16 @@ impl EventDemand {
 impl Proxy {
     /// Records a read that has not been authorized yet, and returns whether it may start the mirror.
     pub(super) fn has_sustained_demand(&self, context: RequestContext<'_>, id: &MirrorId) -> bool {
+        if &*id.resource.version != VERSION {
+            return false;
+        }
         if context.request.is_watch() {
             context.guard.count_in(self.event_demand.with(id, |demand| demand.watches.clone()));
             if self.event_demand.has_many_watches(id) {
                 return true;
             }
         }
-        let user_agent =
-            context.parts.headers.get(USER_AGENT).map(http::HeaderValue::as_bytes).unwrap_or_default();
+        let user_agent = context.parts.headers.get(USER_AGENT).map_or_default(http::HeaderValue::as_bytes);
         Demand::of_events(context.request, user_agent)
             .is_some_and(|demand| self.mirrors.record_demand(id, demand, context.member()))
     }
@@ -99,7 +93,7 @@ impl Proxy {
     }
 }
 
-/// `None` if the count fails. A namespace that cannot be counted, as by a client who may only watch, is taken to be large.
+/// `None` if the count fails. A namespace for which upstream gives no number is taken to be large.
 async fn count_namespace(
     passthrough: &Passthrough,
     client: &Parts,
@@ -111,7 +105,7 @@ async fn count_namespace(
     let accept = Representation::Metadata(Format::Json).accept_list();
     let response = passthrough.get_as_client(client, &path, &accept).await.ok()?;
     if !response.status().is_success() {
-        return (response.status() == StatusCode::FORBIDDEN).then_some(usize::MAX);
+        return None;
     }
     let body = Limited::new(response.into_body(), MAX_OBJECT_BYTES).collect().await.ok()?.to_bytes();
     Some(serde_json::from_slice::<FirstPage>(&body).ok()?.objects().unwrap_or(usize::MAX))

@@ -72,11 +72,12 @@ impl Demand {
 
     /// Like [`Self::of`], for a list or watch of Events. A later page is no further read.
     ///
-    /// Nor do kubectl's reads count. `kubectl describe pods` sends the same lists as a job runner, but has ended before a
-    /// mirror could pay.
+    /// Nor do the reads of kubectl and OpenShift's oc count. `kubectl describe pods` sends the same lists as a job runner, but
+    /// has ended before a mirror could pay.
     pub fn of_events(request: &ReadRequest, user_agent: &[u8]) -> Option<Self> {
         let is_later_page = request.query.get("continue").is_some_and(|token| !token.is_empty());
-        (!is_later_page && !user_agent.starts_with(b"kubectl")).then_some(Self::Sustained)
+        let is_person = user_agent.starts_with(b"kubectl") || user_agent.starts_with(b"oc/");
+        (!is_later_page && !is_person).then_some(Self::Sustained)
     }
 
     /// Like [`Self::of`], for a valid list without a shard selector.

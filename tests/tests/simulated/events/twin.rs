@@ -139,6 +139,18 @@ impl Plan {
         }
     }
 
+    /// One reader of a namespace with `size` Events. The largest namespaces are quiet.
+    fn alone(habit: Habit, size: usize) -> Self {
+        let reader = Reader {
+            habit,
+            namespace: NAMESPACES[0],
+            starts: Duration::ZERO,
+            period: Duration::from_secs(2),
+        };
+        let writes = (size < 1_000).then_some(Duration::from_millis(700));
+        Self { sizes: [size, 300, 0], writes, readers: vec![reader] }
+    }
+
     /// The Events that are scanned, and whether weir has loaded a mirror.
     async fn run(&self, is_direct: bool) -> (usize, bool) {
         let world = start(1351, Topology::OneProcess, |settings| {
@@ -183,17 +195,27 @@ async fn any_mix_of_readers_costs_at_most_three_times_as_much_as_directly() {
 
 #[tokio::test(start_paused = true)]
 async fn a_person_or_a_lone_poller_costs_no_more_than_directly() {
-    let habits = [Habit::Describes { pods: 30 }, Habit::Pages, Habit::Polls];
-    for (habit, size) in habits.into_iter().flat_map(|habit| [0, 30, 250, 1_200].map(|size| (habit, size))) {
-        let reader = Reader {
-            habit,
-            namespace: NAMESPACES[0],
-            starts: Duration::ZERO,
-            period: Duration::from_secs(2),
-        };
-        let writes = (size < 1_000).then_some(Duration::from_millis(700));
-        let plan = Plan { sizes: [size, 300, 0], writes, readers: vec![reader] };
-        let (direct, through_weir) = (plan.run(true).await.0, plan.run(false).await.0);
-        assert!(through_weir <= direct, "{through_weir} against {direct} for {plan:#?}");
+    for habit in [Habit::Describes { pods: 30 }, Habit::Pages, Habit::Polls] {
+        for size in [0, 30, 250, 1_200] {
+            let plan = Plan::alone(habit, size);
+            let (direct, through_weir) = (plan.run(true).await.0, plan.run(false).await.0);
+            assert!(through_weir <= direct, "{through_weir} against {direct} for {plan:#?}");
+        }
+    }
+}
+
+/// A mirror serves such a poller for nothing, so it starts one. Only a poller that stops right then does not earn the load back.
+#[tokio::test(start_paused = true)]
+async fn a_lone_poller_that_needs_no_proof_costs_at_most_one_load_more() {
+    for habit in [Habit::PollsNotOlder, Habit::PollsAnyVersion] {
+        let small = Plan::alone(habit, 0);
+        let written = LENGTH.div_duration_f64(small.writes.unwrap()) as usize;
+        let load = small.sizes.iter().sum::<usize>() + written;
+        let (direct, through_weir) = (small.run(true).await.0, small.run(false).await.0);
+        assert!(through_weir <= direct + load, "{through_weir} against {direct} for {small:#?}");
+
+        let large = Plan::alone(habit, 250);
+        let (direct, through_weir) = (large.run(true).await.0, large.run(false).await.0);
+        assert!(through_weir <= direct / 2, "{through_weir} against {direct} for {large:#?}");
     }
 }
