@@ -3,6 +3,7 @@
 package corpus
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -48,7 +49,7 @@ func (p *comparer) checkSource(ctx context.Context, r row, request compare.Reque
 		return ""
 	}
 	// No bookmark brings a mirror of Events to a revision after its last Event, and a comparison proves only the latest state.
-	isBeyondEvents := strings.Contains(request.Path, "/events") && exactRV(request) > lastEventRV
+	isBeyondEvents := strings.Contains(request.Path, "/events") && namedRV(request) > lastEventRV
 	if isBeyondEvents && (by == "passed; freshness" || by == "passed; not reached yet") {
 		return ""
 	}
@@ -157,11 +158,14 @@ func isGet(request compare.Request) bool {
 
 // isBefore reports whether the request specifies a revision below bound.
 func isBefore(request compare.Request, bound uint64) bool {
-	revision := exactRV(request)
-	if named, err := strconv.ParseUint(request.Option("resourceVersion"), 10, 64); err == nil && revision == 0 {
-		revision = named
-	}
+	revision := namedRV(request)
 	return revision != 0 && revision < bound
+}
+
+// namedRV returns the revision in the request's continue token or resourceVersion, or 0.
+func namedRV(request compare.Request) uint64 {
+	named, _ := strconv.ParseUint(request.Option("resourceVersion"), 10, 64)
+	return cmp.Or(exactRV(request), named)
 }
 
 // highestServed returns the highest revision that the request's mirror has served so far.
