@@ -53,9 +53,7 @@ impl<'a> Name<'a> {
     /// Whether a server with this name may answer for `host`, a DNS name or an address.
     pub(super) fn is_for_host(self, host: &str) -> bool {
         match (self, host.parse::<IpAddr>()) {
-            (Self::Ip(own), Ok(host)) => {
-                address(own).is_some_and(|own| own.to_canonical() == host.to_canonical())
-            }
+            (Self::Ip(own), Ok(host)) => address(own) == Some(host.to_canonical()),
             (Self::Dns(own), Err(_)) => {
                 let relative = host.strip_suffix('.').unwrap_or(host);
                 let is_covered = match own.strip_prefix("*.") {
@@ -109,9 +107,7 @@ impl<'a> Name<'a> {
             }
             (Self::Ip(own), Self::Ip(range)) => {
                 let (base, mask) = range.split_at(range.len() / 2);
-                let is_ipv4 = |bytes| address(bytes).map(|address| address.to_canonical().is_ipv4());
                 own.len() == base.len()
-                    && is_ipv4(own) == is_ipv4(base)
                     && own.iter().zip(base).zip(mask).all(|((own, base), mask)| (own ^ base) & mask == 0)
             }
             _ => return None,
@@ -141,7 +137,7 @@ impl<'a> NameConstraints<'a> {
 
     fn allow_one(&self, name: Name<'a>) -> bool {
         let permitted = self.permitted.iter().flatten().filter_map(|base| {
-            // Go may miss a range whose base has host bits and is above the address.
+            // Go 1.26 may miss a range whose base has host bits and is above the address.
             let is_below =
                 matches!((name, *base), (Name::Ip(own), Name::Ip(range)) if own < &range[..range.len() / 2]);
             Some(name.is_within(*base, contains)? && !is_below)
@@ -174,9 +170,11 @@ fn subtree(fields: &[u8]) -> Option<Option<Name<'_>>> {
 
 /// Whether it is an address followed by a mask of leading ones.
 fn is_range(range: &[u8]) -> bool {
-    let mask = &range[range.len() / 2..];
+    let (base, mask) = range.split_at(range.len() / 2);
     let bits = mask.iter().flat_map(|byte| (0..8).map(move |bit| byte << bit & 0x80 != 0));
-    matches!(range.len(), 8 | 32) && !bits.skip_while(|is_set| *is_set).any(|is_set| is_set)
+    address(base).is_some()
+        && mask.len() == base.len()
+        && !bits.skip_while(|is_set| *is_set).any(|is_set| is_set)
 }
 
 /// Whether `name` is `base` or below it. A base with a leading dot has only the names below it.
@@ -203,11 +201,13 @@ fn ascii(bytes: &[u8]) -> Option<&str> {
     std::str::from_utf8(bytes).ok().filter(|text| text.is_ascii())
 }
 
+/// `None` also for an IPv4 address in the form of IPv6, which Go refuses since 1.27.
 fn address(bytes: &[u8]) -> Option<IpAddr> {
     <[u8; 4]>::try_from(bytes)
         .map(IpAddr::from)
         .or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
         .ok()
+        .filter(|address| *address == address.to_canonical())
 }
 
 fn is_domain(name: &str) -> bool {
@@ -218,7 +218,9 @@ fn is_domain(name: &str) -> bool {
 /// Go also accepts quotes and backslashes before the `@`.
 fn is_mailbox(text: &str) -> bool {
     let is_atom = |atom: &str| !atom.is_empty() && consists_of(atom, "!#$%&'*+-/=?^_`{|}~");
-    text.split_once('@').is_some_and(|(user, domain)| user.split('.').all(is_atom) && is_domain(domain))
+    text.split_once('@').is_some_and(|(user, domain)| {
+        user.split('.').all(is_atom) && is_domain(domain) && !domain.contains('@')
+    })
 }
 
 /// Whether `text` has only letters, digits and `others`.

@@ -163,7 +163,7 @@ func (g *generator) holder() holder {
 	attribute := func(id int, value []byte) []byte { return element(0x31, sequence(oid(2, 5, 4, id), value)) }
 	name := attribute(3, text(0x0c, fmt.Sprint("n", g.names)))
 	if g.rarely() {
-		name = append(name, attribute(11, text(oneOf[byte](g, 0x0c, 0x12, 0x13, 0x14, 0x16, 0x1c, 0x1e), oneOf(g, "12", "a@", "\xf6", "\xd8\x00")))...)
+		name = append(name, attribute(11, text(oneOf[byte](g, 0x0c, 0x12, 0x13, 0x14, 0x16, 0x1e), oneOf(g, "12", "a@", "\xf6", "\xd8\x00")))...)
 	}
 	return holder{sequence(name), oneOf(g, g.keys...)}
 }
@@ -288,14 +288,15 @@ func (g *generator) addNames(values map[int][]byte, isCA bool) {
 		return oneOf(g, servingName, "API.Weir.test", "weir.test", "*.weir.test", "*.test", "xweir.test", "test", "a.api.weir.test", servingName, "weir.test.", "")
 	}
 	name := func() []byte {
-		return oneOf(g, text(tagDNS, domain()), text(tagDNS, domain()), text(tagEmail, oneOf(g, "a@", "a@", "b@", "a..b@", "")+domain()),
+		return oneOf(g, text(tagDNS, domain()), text(tagDNS, domain()), text(tagEmail, oneOf(g, "a@", "a@", "b@", "a..b@", "a@b@", "")+domain()),
 			text(tagURI, oneOf(g, "spiffe://", "spiffe://", "https://u@", "urn:", "1:", "")+domain()+oneOf(g, "", "", ":1/a", "/%20?%", "/%", ":a")),
 			element(tagIP, raw(oneOf(g, "c0000201", "c0000301", "00000000000000000000ffffc0000201", "20010db8000000000000000000000001", "c0"))),
 			element(0xa4, sequence()))
 	}
 	subtree := func() []byte {
 		base := oneOf(g, "test", "weir.test", ".weir.test", "WEIR.test", servingName, "."+servingName, "other.weir.test", "")
-		ranges := []string{"c0000200ffffff00", "0000000000000000", "c0000200ff00ff00", fmt.Sprintf("%064d", 0)}
+		ranges := []string{"c0000200ffffff00", "0000000000000000", "c0000200ff00ff00", fmt.Sprintf("%064d", 0),
+			"00000000000000000000ffffc0000200ffffffffffffffffffffffffffffff00"}
 		if g.theme == damage {
 			ranges = append(ranges, "c000020affffff00") // with host bits
 		}
