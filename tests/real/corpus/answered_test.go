@@ -39,7 +39,7 @@ func (p *comparer) checkSource(ctx context.Context, r row, request compare.Reque
 	if err != nil {
 		return err.Error()
 	}
-	if served == noObjects {
+	if served == noObjects || by == "passed; encoding" && !served.hasMirror(request) {
 		return ""
 	}
 	if want := sourceIfUnknown(request); want != "" {
@@ -61,10 +61,6 @@ func (p *comparer) checkSource(ctx context.Context, r row, request compare.Reque
 	case "passed; not reached yet":
 		// Fetching one object costs upstream no more than reporting its revision.
 		if isGet(request) || !request.IsWatch() && isOneObject(request) {
-			return ""
-		}
-	case "passed; encoding":
-		if !served.hasMirror(request) {
 			return ""
 		}
 	}
