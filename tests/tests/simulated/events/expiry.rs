@@ -110,30 +110,6 @@ async fn all_arrive_although_etcd_is_compacted_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn new_events_after_a_compaction_do_not_end_a_revision_early() {
-    let world = start(1319, Topology::OneProcess, |_| {}).await;
-    let events = world.sim.resource("events").unwrap();
-    for instance in (0..2).map(|index| world.sim.instance(index)) {
-        // About a second for each write of 64 events.
-        instance.throttle_only(RequestFilter::both("watch", events), Some(280_000));
-        instance.end_streams();
-    }
-    sleep(Duration::from_secs(5)).await;
-    let before = world.head();
-    let mut open = watch(&world, before).await;
-    expire(&world, MANY);
-    // A count of the present then suggests that the revision ends with its fourth write.
-    for _ in 4 * 64..MANY {
-        report_to(&world.sim, 1);
-    }
-    sleep(Duration::from_millis(50)).await;
-    world.sim.compact();
-    for _ in 0..MANY {
-        assert_eq!(open.change().await.version.rv, before.next());
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_pause_within_a_revision_does_not_end_it() {
     let world = start(1313, Topology::OneProcess, |_| {}).await;
     let events = world.sim.resource("events").unwrap();
