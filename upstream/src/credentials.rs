@@ -5,6 +5,7 @@
 //! other can be authenticated as weir.
 
 mod generation;
+mod impersonation;
 mod in_use;
 mod plugin;
 mod reload;

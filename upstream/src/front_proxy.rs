@@ -14,6 +14,7 @@ use weir_daemon::Lifecycle;
 use weir_daemon::reload::{ReloadMetrics, Reloadable};
 use weir_daemon::tls::TlsError;
 
+pub(crate) use self::headers::ESCAPED_IN_NAMES;
 pub use self::headers::{InvalidRemoteUser, RemoteUser, RequestHeaders};
 
 /// The PEM files of the front proxy, and the header names that upstream expects.

@@ -20,6 +20,7 @@ use tower::util::BoxCloneSyncService;
 use tower::{Layer, ServiceExt, service_fn};
 use weir_daemon::tls::{parse_key_pair, provider, server_verifier, system_verifier};
 
+use super::impersonation;
 use super::plugin::PluginCredential;
 use crate::error::{BoxError, LoadError};
 use crate::kubeconfig::{Pem, Settings};
@@ -181,7 +182,7 @@ fn tls_config(settings: &Settings) -> Result<ClientConfig, BoxError> {
     Ok(tls)
 }
 
-/// kube's layers around a service that responds with the headers of its request.
+/// kube's layer for `Authorization`, around a service that responds with the headers of its request and of the impersonation.
 fn header_source(user: &AuthInfo) -> Result<HeaderSource, LoadError> {
     // kube panics on a token that is not a header value.
     if user.token.as_ref().is_some_and(|token| HeaderValue::from_str(token.expose_secret()).is_err()) {
@@ -191,14 +192,15 @@ fn header_source(user: &AuthInfo) -> Result<HeaderSource, LoadError> {
     }
     let mut config = Config::new(Uri::default());
     config.auth_info = user.clone();
-    let echo = service_fn(|request: Request<Empty<Bytes>>| async move {
+    let impersonation = impersonation::headers(user)?;
+    let source = service_fn(move |request: Request<Empty<Bytes>>| {
         let mut headers = request.into_parts().0.headers;
+        headers.extend(impersonation.clone());
         if let Some(value) = headers.get_mut(header::AUTHORIZATION) {
             value.set_sensitive(true);
         }
-        Ok::<_, BoxError>(Response::new(headers))
+        std::future::ready(Ok::<_, BoxError>(Response::new(headers)))
     });
-    let source = config.extra_headers_layer().map_err(credentials_error)?.layer(echo);
     Ok(match config.auth_layer().map_err(credentials_error)? {
         Some(layer) => BoxCloneSyncService::new(layer.layer(source)),
         None => BoxCloneSyncService::new(source),

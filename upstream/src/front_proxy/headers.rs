@@ -36,7 +36,7 @@ pub struct RemoteUser {
 pub struct InvalidRemoteUser;
 
 /// The characters to percent-encode in a header name; upstream decodes them.
-const ESCAPED_IN_NAMES: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
+pub(crate) const ESCAPED_IN_NAMES: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
 
 /// The default prefix, which is stripped from clients' requests whatever upstream is configured with.
 const DEFAULT_PREFIX: &str = "x-remote-";
