@@ -15,6 +15,9 @@ jobs:
         os: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.os }}
     timeout-minutes: 90
+    env:
+      # The rust-version of Cargo.toml.
+      RUSTUP_TOOLCHAIN: "1.100"
     steps:
       - uses: actions/checkout@v5
         with:
@@ -25,6 +28,7 @@ jobs:
         with:
           go-version-file: tests/tools/go.mod
           cache: false
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --no-self-update
       - run: make dist
       - uses: actions/upload-artifact@v4
         with:
