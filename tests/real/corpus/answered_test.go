@@ -39,7 +39,12 @@ func (p *comparer) checkSource(ctx context.Context, r row, request compare.Reque
 	if err != nil {
 		return err.Error()
 	}
-	if served == noObjects || by == "passed; encoding" && !served.hasMirror(request) {
+	if served == noObjects {
+		return ""
+	}
+	// For Events, weir checks the encoding before the options.
+	isEvents := strings.Contains(request.Path, "/events")
+	if isEvents && by == "passed; encoding" && !served.hasMirror(request) {
 		return ""
 	}
 	if want := sourceIfUnknown(request); want != "" {
@@ -49,7 +54,7 @@ func (p *comparer) checkSource(ctx context.Context, r row, request compare.Reque
 		return ""
 	}
 	// No bookmark brings a mirror of Events to a revision after its last Event, and a comparison proves only the latest state.
-	isBeyondEvents := strings.Contains(request.Path, "/events") && namedRV(request) > lastEventRV
+	isBeyondEvents := isEvents && namedRV(request) > lastEventRV
 	if isBeyondEvents && (by == "passed; freshness" || by == "passed; not reached yet") {
 		return ""
 	}
@@ -61,6 +66,10 @@ func (p *comparer) checkSource(ctx context.Context, r row, request compare.Reque
 	case "passed; not reached yet":
 		// Fetching one object costs upstream no more than reporting its revision.
 		if isGet(request) || !request.IsWatch() && isOneObject(request) {
+			return ""
+		}
+	case "passed; encoding":
+		if !served.hasMirror(request) {
 			return ""
 		}
 	}
@@ -93,6 +102,7 @@ func TestWrongResponseSourceIsDetected(t *testing.T) {
 		{pods, "application/json", "", wholePods, "options", true},
 		{pods + "&later=1", "application/json", "", wholePods, "options", false},
 		{pods + "&later=1", "application/json", "", wholePods, "loading", true},
+		{pods + "&later=1&includeObject=Object", "application/json", tables, table, "encoding", true},
 		{pods + "&later=1&shardSelector=x", "application/json", "", wholePods, "options", true},
 		{pods, "application/json", "application/json;later=1", wholePods, "encoding", false},
 		{pods, "application/json", "application/json;drop=metadata.managedFields", wholePods, "encoding", true},
