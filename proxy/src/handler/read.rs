@@ -246,7 +246,7 @@ impl MirrorRead<'_> {
 pub(super) fn with_warnings(mirror: &Mirror, mut response: Response<ProxyBody>) -> Response<ProxyBody> {
     let facts = mirror.facts();
     let warnings = facts.iter().flat_map(|facts| &facts.warnings);
-    for warning in warnings.filter_map(|text| HeaderValue::from_str(text).ok()) {
+    for warning in warnings.filter_map(|text| HeaderValue::from_bytes(text.as_bytes()).ok()) {
         response.headers_mut().append("warning", warning);
     }
     response

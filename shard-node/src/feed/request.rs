@@ -141,7 +141,8 @@ pub(super) fn ignore_not_found<T>(result: Result<T, RequestError>) -> Result<Opt
 
 /// The `Warning` headers of a response.
 pub(super) fn warnings(headers: &HeaderMap) -> Vec<Arc<str>> {
-    let warnings = headers.get_all("warning").iter().filter_map(|value| value.to_str().ok());
+    let warnings =
+        headers.get_all("warning").iter().filter_map(|value| str::from_utf8(value.as_bytes()).ok());
     warnings.map(Arc::from).collect()
 }
 
@@ -204,4 +205,11 @@ impl RequestError {
             Self::Send { .. } | Self::Body { .. } | Self::Json { .. } => None,
         }
     }
+}
+
+#[test]
+fn a_warning_need_not_be_ascii() {
+    let text = "299 - \"déprécié\"";
+    let value = http::HeaderValue::from_bytes(text.as_bytes()).unwrap();
+    assert_eq!(warnings(&HeaderMap::from_iter([(header::WARNING, value)])), [Arc::from(text)]);
 }
