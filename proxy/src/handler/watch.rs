@@ -207,6 +207,10 @@ impl WatchRequest<'_> {
 async fn resume(mirror: &Mirror, scope: &Scope, after: ResourceVersion) -> Result<Proved, WatchOutcome> {
     let epoch = mirror.epoch().ok_or(WatchOutcome::Pass(Pass::Loading))?;
     let window = epoch.shards.window().ok_or(WatchOutcome::Pass(Pass::Loading))?;
+    // Without a watch cache the revision goes to etcd, whose revisions are signed. Upstream words the error of an overflow.
+    if !mirror.kind_facts().has_watch_cache && after >= ResourceVersion::new(i64::MAX.unsigned_abs()) {
+        return Err(WatchOutcome::Pass(Pass::NotReached));
+    }
     if !mirror.may_resume(after) {
         // Upstream would accept this revision and skip events that the client never received.
         return Err(WatchOutcome::Failed(Status::watch_too_old(after, window.floor)));
