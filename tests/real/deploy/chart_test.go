@@ -126,6 +126,7 @@ func TestTheExampleValuesRender(t *testing.T) {
 		"kubeadm": {args: []string{fromCluster}, wanted: []string{
 			"--client-ca-file=", "--upstream-authorizers=Node,RBAC", "kind: DaemonSet", "weir-node.sh",
 		}},
+		"cilium":  {args: []string{fromCluster}, wanted: []string{"kind: DaemonSet", "ciliumendpoints.cilium.io:json"}},
 		"sharded": {wanted: []string{"--shards=4", "--drain=120s", "kind: PrometheusRule", "release: kube-prometheus-stack"}},
 	} {
 		m := render(t, namespace, append(example.args, "--values", inCheckout(t, "deploy/examples/"+name+".yaml"))...)
