@@ -151,6 +151,8 @@ var longPlans = []plan{
 	{name: "clients", dir: "unmodified", seconds: 34, env: []string{noReplicas}, needs: []*tool{python, node, curl}},
 	{name: "clients-replicas", dir: "unmodified", seconds: 25, env: []string{allReplicas}, needs: []*tool{python, node, curl}},
 	{name: "airflow", dir: "airflow", waits: true, needs: []*tool{airflow}, needsWeir: true},
+	// It has no seconds, so that CI does not select it: Cilium's agent is a long build.
+	{name: "cilium", dir: "cilium", waits: true, needs: []*tool{cilium, haproxy, git}, needsWeir: true},
 	{name: "controllers", dir: "controllers", seconds: 254, programs: []string{manager}},
 	{name: "sharding", dir: "sharding", seconds: 448, skip: moduleTests, needs: []*tool{git}, needsWeir: true},
 	{name: "sharding-module", dir: "sharding", only: moduleTests, needs: []*tool{git}, needsWeir: true},

@@ -78,6 +78,7 @@ var (
 		debian: "gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user python3",
 	}
 	newestAPIServer = &tool{name: "the newest kube-apiserver", pinned: []string{"tests/real/install-newest.sh"}}
+	cilium          = &tool{name: "Cilium's agent", pinned: []string{"tests/real/install-cilium.sh"}}
 
 	realNodes = &tool{
 		name: "a cluster with real nodes",

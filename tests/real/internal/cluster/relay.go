@@ -31,6 +31,9 @@ const (
 // NewRelay listens on a free loopback port.
 func NewRelay() (*Relay, error) { return listenRelay("127.0.0.1:0", nil) }
 
+// NewRelayAt listens on an address, such as that of a closed relay.
+func NewRelayAt(address string) (*Relay, error) { return listenRelay(address, nil) }
+
 // listenRelay listens on address. identify returns the client name for a connection.
 func listenRelay(address string, identify func(net.Conn) string) (*Relay, error) {
 	listener, err := net.Listen("tcp", address)
