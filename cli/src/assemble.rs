@@ -68,6 +68,7 @@ pub(crate) async fn serve_clients(
         &memory_pressure,
     );
     Box::pin(load_first_mirrors(process, listen, &mirrors, &mirrored, &preloaded)).await?;
+    preloaded.names.warn_of_unconfirmed();
     // After the mirrors, which have waited for the apiserver.
     let named = resolver.audited(&listen.audit.named()).await?;
     let audited = AuditPolicy { named, default: listen.audit.default_for(address) };

@@ -33,6 +33,7 @@ use self::history::{History, Sample};
 pub(crate) use self::mirrors::MirrorOwner;
 use self::node_agents::NodeAgents;
 use self::requests::Counters;
+use crate::args::common::CommonArguments;
 use crate::certificates::Certificates;
 use crate::report::addresses::AddressReport;
 use crate::report::status::{
@@ -60,6 +61,7 @@ const FILES: [(&str, &str, &str); 6] = [
 pub(crate) struct Monitor {
     role: &'static str,
     mirror_flag: Vec<Text>,
+    preload_flag: Vec<Text>,
     readiness: Readiness,
     certificates: Certificates,
     started: Instant,
@@ -78,7 +80,7 @@ impl Monitor {
     /// Creates a monitor and spawns the tasks that sample it.
     pub(crate) fn start(
         role: &'static str,
-        mirror_flag: &[String],
+        flags: &CommonArguments,
         readiness: Readiness,
         certificates: Certificates,
         lifecycle: &Lifecycle,
@@ -86,7 +88,8 @@ impl Monitor {
         let started = Instant::now();
         let monitor = Arc::new(Self {
             role,
-            mirror_flag: crate::names::non_empty(mirror_flag).map(Into::into).collect(),
+            mirror_flag: crate::names::non_empty(&flags.mirror).map(Into::into).collect(),
+            preload_flag: crate::names::non_empty(&flags.preload).map(Into::into).collect(),
             readiness,
             certificates,
             started,
@@ -191,6 +194,7 @@ impl Monitor {
             retries: retries(),
             memory: self.memory.get().map(|measure| measure()),
             mirror_flag: self.mirror_flag.clone(),
+            preload_flag: self.preload_flag.clone(),
             certificates: self.certificates.periods(),
             ..StatusReport::default()
         };

@@ -94,7 +94,7 @@ impl Process {
                 let port = AdminPort::bind(address);
                 let port = port.map_err(|error| CliError::usage("--admin", error))?;
                 let monitor =
-                    Monitor::start(role, &common.mirror, readiness.clone(), certificates.clone(), &lifecycle);
+                    Monitor::start(role, common, readiness.clone(), certificates.clone(), &lifecycle);
                 let admin =
                     Admin::start(port, readiness.clone(), metrics.clone(), monitor.routes(), &lifecycle);
                 announce(&format!("admin: http://{}", admin.local_address()));

@@ -32,6 +32,11 @@ pub fn is_always_served(resource: &GroupResource) -> bool {
     all().any(|row| row.resource == *resource && row.served == "always")
 }
 
+/// Whether kube-apiserver has built-in resources in the group.
+pub(crate) fn has_group(group: &str) -> bool {
+    all().any(|row| &*row.resource.group == group)
+}
+
 /// The resources of a default apiserver that weir mirrors on demand, except Events, whose permission is granted apart.
 pub fn mirrored_on_demand() -> impl Iterator<Item = GroupResource> {
     let watchable = all().filter(|row| row.can_watch && row.served != "gated" && !row.resource.is_events());

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use crate::built_in;
 use crate::mirror::{MirrorId, Representation};
 use crate::resource::{GroupResource, GroupVersionResource};
 
@@ -32,6 +33,14 @@ pub struct Preload {
     pub named: NamedResource,
     /// The form to load. The resource's other forms are mirrored on demand.
     pub representation: Representation,
+}
+
+impl Preload {
+    /// Whether weir starts although the apiserver lacks the resource. That holds for custom resources, since a program may
+    /// define only the kinds of its enabled features. They have no protobuf encoding.
+    pub fn may_be_undefined(&self) -> bool {
+        self.representation == Representation::JSON && !built_in::has_group(&self.named.resource.group)
+    }
 }
 
 /// Decides which mirrors a process may run, and which it keeps.
@@ -103,6 +112,16 @@ mod tests {
         assert!(policy.allows(&pods()));
         for (group, resource) in [("coordination.k8s.io", "leases"), ("", "secrets")] {
             assert!(!policy.allows(&GroupVersionResource::new(group, "v1", resource)), "{resource}.{group}");
+        }
+    }
+
+    #[test]
+    fn only_a_custom_resource_in_json_may_be_undefined() {
+        let may = |name, representation| Preload { named: named(name), representation }.may_be_undefined();
+        assert!(may("gateways.gateway.networking.k8s.io", Representation::JSON));
+        assert!(!may("gateways.gateway.networking.k8s.io", Representation::PROTOBUF));
+        for built_in in ["podz", "fleets.apps", "fleets.networking.k8s.io"] {
+            assert!(!may(built_in, Representation::JSON), "{built_in}");
         }
     }
 

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use weir_core::GroupResource;
 use weir_core::mirror::Representation;
 use weir_core::object::SchemaError;
-use weir_core::policy::{MirrorPolicy, Preload};
+use weir_core::policy::{MirrorPolicy, NamedResource, Preload};
 use weir_proto::session::UnmirroredReason;
 use weir_proxy::StartError;
 use weir_shard_node::{DescribeError, DiscoveryError};
 
-use super::{Mirrored, Resolver, non_empty};
+use super::{Mirrored, Resolver, catalog, non_empty};
 use crate::error::CliError;
 
 const FLAG: &str = "--preload";
@@ -29,7 +30,10 @@ impl Resolver<'_> {
         let mut names = Mirrored { flag: FLAG, named: Vec::new(), unconfirmed: Vec::new() };
         for (name, representation) in values {
             let found = self.mirrored_by(FLAG, &[name.to_owned()]).await?;
-            preloads.extend(found.named.iter().map(|named| Preload { named: named.clone(), representation }));
+            let versioned =
+                found.unconfirmed.iter().filter_map(|unknown| with_version(unknown.assumed.as_ref()?));
+            let readings = found.named.iter().cloned().chain(versioned);
+            preloads.extend(readings.map(|named| Preload { named, representation }));
             names.named.extend(found.named);
             names.unconfirmed.extend(found.unconfirmed);
         }
@@ -59,7 +63,17 @@ impl Preloaded {
     }
 }
 
-fn parse(value: &str) -> Result<(&str, Representation), CliError> {
+/// Reads `widgets.v1.example.com` as a version of `widgets.example.com`. Without a definition, nothing tells whether `v1` is a
+/// version or the start of the group, so weir waits for both resources.
+fn with_version(literal: &GroupResource) -> Option<NamedResource> {
+    let (version, group) = catalog::split(&literal.group);
+    let resource = GroupResource { group: group.into(), resource: literal.resource.clone() };
+    (catalog::is_version(version) && group.contains('.'))
+        .then(|| NamedResource { resource, version: Some(version.into()) })
+}
+
+/// Splits a value into its name and its encoding.
+pub(crate) fn parse(value: &str) -> Result<(&str, Representation), CliError> {
     let (name, representation) = value.split_once(':').unwrap_or((value, "json"));
     match representation.trim().to_lowercase().as_str() {
         "json" if !name.is_empty() => Ok((name, Representation::JSON)),
@@ -92,5 +106,14 @@ mod tests {
             let error = resolve(&[value]).await.unwrap_err();
             assert!(error.starts_with("--preload: "), "{value}: {error}");
         }
+    }
+
+    #[tokio::test]
+    async fn an_undefined_name_may_have_a_version_or_a_group_that_looks_like_one() {
+        let preloads = resolve(&["pumps.farm.test", "tanks.v2.farm.test"]).await;
+        assert_eq!(
+            preloads.unwrap(),
+            ["pumps.farm.test Json", "tanks.farm.test Json", "tanks.v2.farm.test Json"]
+        );
     }
 }

@@ -45,6 +45,9 @@ pub(crate) struct StatusReport {
     pub(crate) memory: Option<Memory>,
     /// The names in `--mirror`.
     pub(crate) mirror_flag: Vec<Text>,
+    /// The values of `--preload`.
+    #[serde(default)]
+    pub(crate) preload_flag: Vec<Text>,
 }
 
 /// How the mirrors fit in the memory limit.

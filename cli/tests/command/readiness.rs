@@ -86,3 +86,32 @@ async fn preloading_an_encoding_that_the_apiserver_lacks_is_a_usage_error() {
     let log = std::fs::read_to_string(running.directory.join("log")).unwrap();
     assert!(log.contains("--preload: configmaps has no protobuf encoding"), "{log}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unknown_preload_stops_the_start_only_in_a_built_in_group() {
+    const TYPO: &str = "gaugez.metering.weir.test";
+    let cluster = Cluster::start("undefined").await;
+    let log = |running: &Running| std::fs::read_to_string(running.directory.join("log")).unwrap();
+    let (mut running, address) = serve(&cluster, "undefined", &["--preload", &format!("cm,{TYPO}")]);
+    running.ready();
+    assert_eq!(mirrors(&address), ["configmaps json ready"]);
+    until("the log names the typo", async || {
+        log(&running).lines().any(|line| line.contains("WARN") && line.contains(TYPO))
+    })
+    .await;
+    for flags in [["--admin", &address], ["--preload", TYPO]] {
+        let mut doctor = std::process::Command::new(assert_cmd::cargo::cargo_bin("weir"));
+        let output =
+            doctor.args(["doctor", "--kubeconfig", &cluster.kubeconfig()]).args(flags).output().unwrap();
+        let report = String::from_utf8(output.stdout).unwrap();
+        assert!(report.contains(&format!("‼ {TYPO} is preloaded, but has no definition")), "{report}");
+    }
+
+    for (flag, name) in
+        [("--preload", "fleets.apps"), ("--preload", &format!("{TYPO}:protobuf")), ("--mirror", TYPO)]
+    {
+        let (mut running, _) = serve(&cluster, "unknown", &[flag, name]);
+        assert_eq!(running.wait().0.code(), Some(2), "{name}");
+        assert!(log(&running).contains(&format!("{flag}: ")), "{}", log(&running));
+    }
+}

@@ -415,7 +415,7 @@ impl Mirrors {
     }
 
     /// Finds the mirror of a configured resource, and checks that upstream serves it.
-    async fn discover(
+    pub(super) async fn discover(
         &self,
         named: &NamedResource,
         representation: Representation,

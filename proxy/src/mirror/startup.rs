@@ -6,9 +6,13 @@ use std::time::Duration;
 use futures_util::future::{join_all, try_join_all};
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
+use tracing::{info, warn};
 use weir_core::MirrorId;
+use weir_core::policy::Preload;
+use weir_daemon::backoff::Backoff;
 
 use super::registry::{MirrorState, Mirrors, StartError};
+use crate::pass::Refusal;
 
 /// The mirrors of siblings that load at a time. Each is a whole list at the apiserver, and no client waits for it.
 const MAX_CONCURRENT_LOADS: usize = 8;
@@ -16,12 +20,48 @@ const MAX_CONCURRENT_LOADS: usize = 8;
 const SHARD_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Mirrors {
-    /// Like [`Mirrors::start_configured`], for the preloads.
+    /// Like [`Mirrors::start_configured`], for the preloads. It does not wait for a custom resource without a definition,
+    /// whose mirror loads once it has one.
     pub async fn load_preloads(self: &Arc<Self>) -> Result<(), StartError> {
-        let preloads = self.options.policy.preloads.iter();
-        let loads =
-            preloads.map(|preload| self.load(std::slice::from_ref(&preload.named), preload.representation));
+        let loads = self.options.policy.preloads.iter().map(|preload| async move {
+            match self.load_preload(preload).await {
+                Err(error) if error.refusal() == Refusal::Absent && preload.may_be_undefined() => {
+                    let name = format!("preload of {}", preload.named.resource);
+                    self.lifecycle
+                        .spawn_until_shutdown(name, self.clone().load_once_defined(preload.clone()));
+                    Ok(())
+                }
+                result => result,
+            }
+        });
         try_join_all(loads).await.map(drop)
+    }
+
+    async fn load_preload(self: &Arc<Self>, preload: &Preload) -> Result<(), StartError> {
+        self.load(std::slice::from_ref(&preload.named), preload.representation).await
+    }
+
+    /// Polls discovery, since a watch of the definitions would need a further permission. A definition may never come, so the
+    /// polls become rare. No client waits for them: a read starts the mirror too.
+    async fn load_once_defined(self: Arc<Self>, preload: Preload) {
+        let resource = &preload.named.resource;
+        info!(%resource, "waiting for the definition of a preloaded resource");
+        let mut backoff = Backoff::costly();
+        loop {
+            sleep(backoff.next_delay()).await;
+            let found = Box::pin(self.discover(&preload.named, preload.representation)).await;
+            if found.is_err_and(|error| error.is_absent() || !error.is_definitive()) {
+                continue;
+            }
+            match Box::pin(self.load_preload(&preload)).await {
+                Ok(()) => return,
+                // The apiservers learn of a definition at different times.
+                Err(error) if error.refusal() == Refusal::Absent => {}
+                Err(error) => {
+                    return warn!(%resource, error = &error as &dyn std::error::Error, "not mirrored");
+                }
+            }
+        }
     }
 
     /// Starts those of the mirrors that a request could start, and waits until each has loaded, is refused or

@@ -127,6 +127,11 @@ impl DiscoveryError {
         self.start_error() == FeedStartError::Unmirrored(UnmirroredReason::Forbidden)
     }
 
+    /// Whether upstream has said that it does not serve the resource.
+    pub fn is_absent(&self) -> bool {
+        matches!(self, Self::Describe(DescribeError::Unknown(_)))
+    }
+
     /// The reason reported to subscribers.
     pub(super) fn start_error(&self) -> FeedStartError {
         let Self::Describe(error) = self else { return FeedStartError::Unreachable };

@@ -2,7 +2,8 @@
 //!
 //! The node is ready when all of them have content or are refused. A rollout or an eviction stops the replica once this node
 //! is ready, and a mirror that is not copied by then is lost. So the node waits for as long as a replica has such a mirror.
-//! A configured resource that weir may not read delays readiness only for a bounded time.
+//! A configured resource that weir may not read delays readiness only for a bounded time. A preloaded custom resource without
+//! a definition does not delay it: the proxies wait for the definition, and their request then starts the mirror here.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,12 +23,18 @@ use crate::feed_registry::FeedStartError;
 use crate::feed_registry::configured::{self, StartupRetries};
 use crate::peers::WindowRequestError;
 use crate::refusal::Refusal;
-use weir_core::policy::Preload;
 
 /// How long startup waits for the members' names, and for a node that hangs and may be a replica.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long it waits for the copies before it asks whether the replicas still have the mirrors.
 const COPY_INTERVAL: Duration = Duration::from_secs(120);
+
+/// What the start does about a configured resource that upstream does not serve.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum IfAbsent {
+    Wait,
+    Skip,
+}
 
 impl Host {
     /// Starts the initial mirrors and the polling of other nodes, and returns when the node is ready. Must be
@@ -39,17 +46,24 @@ impl Host {
             // The lifecycle notices if this task exits before shutdown.
             let _ = stop.run_until_cancelled(nodes.run()).await;
         });
-        let named = self.policy.named.iter().map(|named| self.load(named, Representation::JSON));
-        let preloads = self.policy.preloads.iter();
-        let loads =
-            named.chain(preloads.map(|Preload { named, representation }| self.load(named, *representation)));
-        tokio::join!(join_all(loads), self.start_warm());
+        let named =
+            self.policy.named.iter().map(|named| self.load(named, Representation::JSON, IfAbsent::Wait));
+        let preloads = self.policy.preloads.iter().map(|preload| {
+            let if_absent = if preload.may_be_undefined() { IfAbsent::Skip } else { IfAbsent::Wait };
+            self.load(&preload.named, preload.representation, if_absent)
+        });
+        tokio::join!(join_all(named.chain(preloads)), self.start_warm());
     }
 
     /// Starts a configured mirror, and waits until it has content, is abandoned at the memory limit, or is
     /// forbidden twice in a row.
-    async fn load(self: &Arc<Self>, named: &NamedResource, representation: Representation) {
-        let Some(resource) = self.version_to_load(named).await else { return };
+    async fn load(
+        self: &Arc<Self>,
+        named: &NamedResource,
+        representation: Representation,
+        if_absent: IfAbsent,
+    ) {
+        let Some(resource) = self.version_to_load(named, if_absent).await else { return };
         let id = resource.mirrored_as(representation);
         let mut was_forbidden = false;
         loop {
@@ -62,6 +76,7 @@ impl Host {
                     warn!(resource = %id, "not mirrored: the apiserver lacks this encoding; preload it as json");
                     return;
                 }
+                Some(Refusal::ByFeeds(UnmirroredReason::NotServed)) if if_absent == IfAbsent::Skip => return,
                 Some(Refusal::ByFeeds(reason)) => reason == UnmirroredReason::Forbidden,
                 None if !is_settled => false,
                 None | Some(Refusal::MemoryLimit | Refusal::Excluded) => return,
@@ -115,9 +130,12 @@ impl Host {
         }
     }
 
-    /// Discovers the version of a configured resource, and waits for one that is not defined yet. `None` if
-    /// weir may not discover it.
-    async fn version_to_load(&self, named: &NamedResource) -> Option<GroupVersionResource> {
+    /// Discovers the version of a configured resource. `None` if weir may not discover it, or skips it.
+    async fn version_to_load(
+        &self,
+        named: &NamedResource,
+        if_absent: IfAbsent,
+    ) -> Option<GroupVersionResource> {
         let mut retries = StartupRetries::default();
         let attempt = || configured::version_to_load(self.feeds.upstream(), named);
         loop {
@@ -127,6 +145,7 @@ impl Host {
                     configured::warn_of_forbidden(&named.resource, &error);
                     return None;
                 }
+                Err(error) if error.is_absent() && if_absent == IfAbsent::Skip => return None,
                 Err(error) => retries.warn_of_retry(&named.resource, &error),
             }
             sleep(configured::RETRY_INTERVAL).await;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use weir_core::mirror::Representation;
-use weir_core::policy::Preload;
+use weir_core::policy::{NamedResource, Preload};
 use weir_core::{GroupResource, MirrorId};
 use weir_proxy::MirrorState;
 use weir_sim::{Node, Op, RequestFilter, StoreKey};
@@ -174,6 +174,38 @@ async fn preloaded_secrets_and_the_mirrors_of_a_sibling_serve_their_first_read()
         world.client.get(&format!("/api/v1/{resource}?resourceVersion=0")).await.assert_mirrored();
     }
     world.assert_no_passthrough(mark);
+}
+
+/// Starts a weir whose `--preload` has these resources and versions. Only its shard nodes have loaded them.
+async fn preloading(topology: Topology, preloads: &[(&str, Option<&str>)]) -> World {
+    World::with(487, |settings| {
+        (settings.mirrors, settings.topology) = (Vec::new(), topology);
+        let preload = |(name, version): &(&str, Option<&str>)| Preload {
+            named: NamedResource { resource: GroupResource::parse(name), version: version.map(Into::into) },
+            representation: Representation::JSON,
+        };
+        settings.preloads = preloads.iter().map(preload).collect();
+    })
+    .await
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_preloaded_custom_resource_delays_no_start_and_is_mirrored_once_it_is_defined() {
+    const GAUGES: &str = "gauges.metering.weir.test";
+    for topology in Topology::BOTH {
+        let typos = [("gaugez.metering.weir.test", None), ("gauges.meter.weir.test", Some("v1"))];
+        let world = preloading(topology, &[[(GAUGES, None)].as_slice(), &typos].concat()).await;
+        let gauges = world.collection(GAUGES);
+        serve_gauges(&world, false);
+        Box::pin(world.mirrors.load_preloads()).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(600)).await;
+        assert!(!has_mirror(&world, &gauges), "{topology:?}");
+        serve_gauges(&world, true);
+        tokio::time::sleep(Duration::from_secs(61)).await;
+        let mark = world.mark();
+        world.client.get(&Selection::all(&gauges).path("resourceVersion=0")).await.assert_mirrored();
+        world.assert_no_passthrough(mark);
+    }
 }
 
 #[tokio::test(start_paused = true)]

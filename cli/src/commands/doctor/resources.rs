@@ -4,17 +4,18 @@ use std::collections::BTreeSet;
 
 use weir_core::GroupResource;
 use weir_core::mirror::Representation;
-use weir_core::policy::NamedResource;
+use weir_core::policy::{NamedResource, Preload};
 use weir_shard_node::{DiscoveryError, describe, version_to_load};
 use weir_upstream::Upstream;
 
 use super::report::{Check, Outcome, Report, causes};
 use crate::args::audit::AuditArguments;
 use crate::args::listen::ListenArguments;
-use crate::names::{self, Resolver};
+use crate::names::{self, Resolver, UnknownName};
 use crate::permissions::Scope;
 
 const REMOVE: &str = "remove the name from --mirror or --preload, and weir passes its reads through";
+const UNDEFINED: &str = "correct the name in --preload, or in the chart's `preload`. If it is right, weir mirrors the resource once it is defined";
 
 /// Returns the resources for which weir needs permissions.
 pub(super) async fn check(
@@ -26,8 +27,8 @@ pub(super) async fn check(
     let mut resolver = Resolver::new(upstream);
     let mut checks = Vec::new();
     let mut mirrored = BTreeSet::new();
-    let preloaded = names::non_empty(&listen.common.preload).filter_map(|value| value.split(':').next());
-    for name in names::non_empty(&listen.common.mirror).chain(preloaded) {
+    let named = names::non_empty(&listen.common.mirror).map(|name| (name, None));
+    for (name, preloaded_as) in named.chain(names::non_empty(&listen.common.preload).map(split_preload)) {
         match resolver.resolve(name).await {
             Ok(matches) => {
                 for found in matches {
@@ -36,8 +37,7 @@ pub(super) async fn check(
                 }
             }
             Err(unknown) => {
-                let check = Check::new(format!("{name} can be mirrored"));
-                checks.push(check.fail(format!("{name} cannot be mirrored"), &unknown));
+                checks.push(check_unknown(name, preloaded_as, &unknown));
                 mirrored.extend(unknown.assumed);
             }
         }
@@ -47,6 +47,35 @@ pub(super) async fn check(
     }
     report.add("resources", checks);
     Scope { named: mirrored, has_built_in: names::non_empty(&listen.common.mirror).next().is_none() }
+}
+
+/// The name in a value of `--preload`, and its encoding if that is valid.
+pub(super) fn split_preload(value: &str) -> (&str, Option<Representation>) {
+    let name = value.split(':').next().unwrap_or(value);
+    (name, names::parse_preload(value).ok().map(|(_, representation)| representation))
+}
+
+/// Fails, unless weir starts without the resource.
+pub(super) fn check_unknown(
+    name: &str,
+    preloaded_as: Option<Representation>,
+    unknown: &UnknownName,
+) -> Check {
+    let check = Check::new(format!("{name} can be mirrored"));
+    let preload =
+        |(resource, representation): (GroupResource, _)| Preload { named: resource.into(), representation };
+    if unknown
+        .assumed
+        .clone()
+        .zip(preloaded_as)
+        .map(preload)
+        .is_some_and(|preload| preload.may_be_undefined())
+    {
+        return check
+            .warn(format!("{name} is preloaded, but has no definition"), unknown)
+            .with_remedy(UNDEFINED);
+    }
+    check.fail(format!("{name} cannot be mirrored"), unknown)
 }
 
 /// Discovers the resource as the start of its mirror does.

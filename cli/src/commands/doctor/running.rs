@@ -2,6 +2,7 @@
 
 mod custom_resources;
 mod memory;
+mod preloads;
 mod release;
 
 use std::collections::BTreeMap;
@@ -154,6 +155,7 @@ async fn check_processes(
     checks.extend(memory::check(processes, release.as_ref()));
     if let Some(cluster) = cluster {
         checks.extend(custom_resources::check(cluster, processes, release.as_ref()).await);
+        checks.extend(preloads::check(cluster.upstream, processes).await);
     }
     checks
 }
