@@ -74,7 +74,7 @@ use crate::flow_control::cpu::coop;
 use crate::handler::Proxy;
 use crate::observe::Observation;
 use crate::passthrough::{ConnectionPermits, PeerAddress};
-use crate::response::body::{ProxyBody, Segments};
+use crate::response::body::{LongRunning, ProxyBody, Segments};
 
 /// The timeout for request headers, including the wait for the first request. Equal to kube-apiserver's.
 pub const HEADER_TIMEOUT: Duration = Duration::from_secs(32);
@@ -395,6 +395,7 @@ impl ConnectionContext {
         adjust: impl FnOnce(&mut Response<ProxyBody>) + Send + 'static,
     ) -> BoxFuture<'static, Observed<impl FnMut(&Frame<Segments>) + Send + 'static>> {
         let in_flight = write_timeout.activity().begin();
+        let work = self.client.begin_work();
         Box::pin(async move {
             let is_certificate_ignored = matches!(self.certificate, ClientCertificate::Ignored);
             let (mut response, observation) = self.handle(request).await;
@@ -403,7 +404,10 @@ impl ConnectionContext {
             }
             adjust(&mut response);
             let long_running = response.extensions_mut().remove();
+            // A mirror's watch has its own guard until it has caught up. A passed watch cannot outrun the apiserver.
+            let work = (!matches!(long_running, Some(LongRunning { is_watch: true }))).then_some(work);
             let count = move |frame: &Frame<Segments>| {
+                let _held_with_the_body = &work;
                 if let Some(observation) = &observation {
                     observation.add_bytes(frame.data_ref().map_or(0, Segments::len));
                 }

@@ -4,7 +4,7 @@
 //! clients are active, each client may use half of the cores at a time. If a client uses more than its rate
 //! on average during that time, its connections move to background threads. Nothing is rejected, and the rate
 //! is no hard cap, since a cap would leave cores idle. Upstream and peer connections, tunnels and handshakes
-//! are charged to no client.
+//! are charged to no client. A fleet that only receives new events is not limited; `accounting` has that rule.
 
 pub(crate) mod accounting;
 pub(crate) mod background;

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures_util::{FutureExt, stream};
+use http::Extensions;
 use tokio::time::{Instant, Sleep, sleep_until};
 use weir_core::message::EventKind;
 use weir_core::mirror::{BookmarkTemplate, MirrorSpec};
@@ -27,6 +28,7 @@ use super::initial::InitialEvents;
 use super::shared::SharedSegments;
 use crate::buckets::ConnectedAt;
 use crate::drain::DrainDeadline;
+use crate::flow_control::cpu::accounting::{ConnectionClient, Work};
 use crate::flow_control::{ByteCharge, RequestGuard};
 use crate::hub::Coding;
 use crate::hub::follow::{FromHub, HubFollower, Next};
@@ -69,6 +71,8 @@ struct WatchStream {
     guard: Option<RequestGuard>,
     /// The byte charge for initial events, while they are being sent.
     charge: Option<Box<ByteCharge>>,
+    /// Held until the watch has caught up for the first time, so that initial events and a replay cost as much as a list.
+    work: Option<Work>,
     coding: Coding,
     /// Set while a compressed watch sends initial events that others can share.
     segments: Option<Box<SharedSegments>>,
@@ -80,9 +84,10 @@ pub(crate) fn watch(
     plan: WatchPlan,
     guard: &RequestGuard,
     cache: Option<MirrorSegments>,
-    connected_at: Option<ConnectedAt>,
+    request: &Extensions,
 ) -> ProxyBody {
-    let mut stream = WatchStream::new(plan, connected_at);
+    let mut stream = WatchStream::new(plan, request.get().copied());
+    stream.work = request.get().map(ConnectionClient::begin_work);
     if let Some(cache) = cache {
         stream.coding = Coding::Gzip;
         let segments = || Box::new(SharedSegments::new(cache, Framing::InitialEvents, Vec::new()));
@@ -124,6 +129,7 @@ impl WatchStream {
             is_finished: false,
             guard: None,
             charge: None,
+            work: None,
             coding: Coding::Identity,
             segments: None,
         };
@@ -169,7 +175,10 @@ impl WatchStream {
             }
             match if is_bookmark_due { FromHub::Unknown } else { self.read_hub() } {
                 FromHub::Encoded(parts) => return Ok(Some(parts.into())),
-                FromHub::Nothing => poll_fn(|context| self.poll_idle(context)).await,
+                FromHub::Nothing => {
+                    self.work = None;
+                    poll_fn(|context| self.poll_idle(context)).await;
+                }
                 FromHub::Unknown => {
                     if let Some(chunk) = Box::pin(self.next_private_chunk(is_bookmark_due)).await {
                         return Ok(Some(chunk));

@@ -4,11 +4,17 @@
 //! A connection belongs to its source address until a request on it succeeds. Presenting a credential is not
 //! enough, because each made-up token would get its own time slices. It then belongs to the request's
 //! user, or to its credential if the user is unknown.
+//!
+//! A user pays for the work that it asks for. New events are not such work: their cost grows with the size of a fleet, and a
+//! heavy fleet would get them later and at a higher cost. So a connection whose watches have all caught up, and that has no
+//! other [`Work`], needs no time slice, and its credential's rate covers it first. Only the excess goes to the user. That
+//! still catches one credential with very many watches, or with a flood of frames that are no requests.
 
 use std::future::poll_fn;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -46,7 +52,7 @@ pub(crate) struct ConnectionClient {
     client: Arc<Mutex<ClientState>>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct ClientState {
     /// `None` while the connection belongs to its source address.
     key: Option<u64>,
@@ -54,7 +60,17 @@ struct ClientState {
     has_written_lease: bool,
     /// `None` if limits are disabled.
     scheduler: Option<Arc<ClientScheduler>>,
+    /// The scheduler of the credential, whose rate covers the polls without work. `None` like `key`.
+    of_credential: Option<Arc<ClientScheduler>>,
+    /// The original of the connection's guards.
+    work: Work,
+    /// Whether work has begun since the last poll ended. A short request begins and ends within one poll.
+    has_new_work: bool,
 }
+
+/// Charges a connection's polls to its user until it is dropped.
+#[derive(Debug, Default)]
+pub(crate) struct Work(Arc<()>);
 
 /// Attributes the connection's CPU time to this request's client if the request succeeds.
 pub(crate) struct Attribution {
@@ -112,7 +128,7 @@ impl CpuAccounting {
     /// Attributes a new connection to its source address.
     pub(crate) fn connect(self: &Arc<Self>, address: IpAddr) -> ConnectionClient {
         let scheduler = self.scheduler(ClientIdentity::address_key(Some(address)));
-        let client = ClientState { key: None, has_written_lease: false, scheduler };
+        let client = ClientState { scheduler, ..ClientState::default() };
         ConnectionClient { accounting: self.clone(), client: Arc::new(Mutex::new(client)) }
     }
 
@@ -133,6 +149,18 @@ impl CpuAccounting {
 impl ClientState {
     fn key_for(&self, user: Option<User>, credential: u64) -> u64 {
         user.filter(|_| !self.has_written_lease).map_or(credential, |User(user)| user)
+    }
+
+    fn has_work(&self) -> bool {
+        Arc::strong_count(&self.work.0) > 1
+    }
+
+    /// Charges a poll of the connection that has run under `scheduler`.
+    fn charge(&mut self, scheduler: &ClientScheduler, had_work: bool, cpu_time: Duration) {
+        let has_worked = std::mem::take(&mut self.has_new_work) || had_work;
+        if has_worked || !self.of_credential.as_ref().is_some_and(|own| own.try_spend(cpu_time)) {
+            scheduler.spend(cpu_time);
+        }
     }
 }
 
@@ -160,6 +188,7 @@ impl Attribution {
         if client.key.is_none_or(|old| old != key && (needs_permission || old == self.credential)) {
             client.key = Some(key);
             client.scheduler = self.connection.accounting.scheduler(key);
+            client.of_credential = self.connection.accounting.scheduler(self.credential);
         }
     }
 }
@@ -198,6 +227,13 @@ impl ConnectionClient {
         }
         spawned::on(&Handle::current(), ChargedFuture { future, connection: self, needs_slices: false }.run())
             .await
+    }
+
+    /// Begins work that the client has asked for: a request until its response has ended, or a watch until it has caught up.
+    pub(crate) fn begin_work(&self) -> Work {
+        let mut client = self.client.lock();
+        client.has_new_work = true;
+        Work(client.work.0.clone())
     }
 
     fn scheduler(&self) -> Option<Arc<ClientScheduler>> {
@@ -242,9 +278,16 @@ impl<T> ChargedFuture<'_, T> {
         if scheduler.is_heavy() != (weight == ClientWeight::Heavy) {
             return Poll::Ready(None);
         }
-        let _slice = if self.needs_slices { ready!(scheduler.poll_slice(ticket, context)) } else { None };
+        let has_work = self.connection.client.lock().has_work();
+        let _slice = if self.needs_slices && (has_work || weight == ClientWeight::Heavy) {
+            ready!(scheduler.poll_slice(ticket, context))
+        } else {
+            // The work may have ended in another task while the connection was queued.
+            *ticket = None;
+            None
+        };
         let (polled, cpu_time) = clock::measure(|| self.future.poll_unpin(context));
-        scheduler.spend(cpu_time);
+        self.connection.client.lock().charge(&scheduler, has_work, cpu_time);
         if weight == ClientWeight::Heavy {
             // Yield while holding the time slice, or the core would go to the same client's next connection.
             background::yield_after(cpu_time);

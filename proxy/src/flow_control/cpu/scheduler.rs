@@ -108,13 +108,18 @@ impl ClientScheduler {
         Self { client, active_clients, state: Mutex::new(state) }
     }
 
-    /// Charges CPU time. The bucket never goes into debt, so a client that stops soon becomes light again.
+    /// Charges CPU time, and makes the client heavy if that exceeds its rate.
     pub(crate) fn spend(&self, time: Duration) {
-        let (now, micros) = (Instant::now(), u64::try_from(time.as_micros()).unwrap_or(u64::MAX));
-        let mut state = self.state.lock();
-        if !state.cpu_time.take_up_to(micros, now) {
-            state.heavy_until = Some(now + HEAVY_PERIOD);
+        if !self.try_spend(time) {
+            self.state.lock().heavy_until = Some(Instant::now() + HEAVY_PERIOD);
         }
+    }
+
+    /// Charges CPU time, and returns whether the rate covers it. The bucket never goes into debt, so a client that stops soon
+    /// becomes light again.
+    pub(crate) fn try_spend(&self, time: Duration) -> bool {
+        let micros = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+        self.state.lock().cpu_time.take_up_to(micros, Instant::now())
     }
 
     /// Whether the client recently exceeded its CPU rate and another client is active.

@@ -89,7 +89,7 @@ impl MirrorRead<'_> {
                 let cache =
                     self.gzip_segments().filter(|_| options.streams_list() && plan.is_streamed_list());
                 is_compressed = cache.is_some();
-                (watch::watch(*plan, guard, cache, parts.extensions.get().copied()), proof)
+                (watch::watch(*plan, guard, cache, &parts.extensions), proof)
             }
             WatchOutcome::Over => (ProxyBody::none(), None),
             WatchOutcome::Failed(status) => (watch::error(self.mirror.spec(), &status), None),

@@ -17,6 +17,7 @@ use weir_shard_node::ShardCell;
 
 use super::*;
 use crate::drain::Drain;
+use crate::flow_control::ClientLimiter;
 use crate::hub::fanout::Fanout;
 use crate::shards::Shards;
 use weir_core::Object;
@@ -260,12 +261,34 @@ async fn the_final_drain_deadline_ends_initial_events_without_a_bookmark() {
     fixture.drain.begin(LENGTH);
     tokio::time::sleep(LENGTH.mul_f64(0.96)).await;
     assert_eq!(next(&mut initial).await, None);
-    let body = watch(fixture.watch(WatchKind::State).await.plan, &RequestGuard::unlimited(), None, None)
-        .collect()
-        .await
-        .unwrap()
-        .to_bytes();
+    let body = watch(
+        fixture.watch(WatchKind::State).await.plan,
+        &RequestGuard::unlimited(),
+        None,
+        &Extensions::new(),
+    )
+    .collect()
+    .await
+    .unwrap()
+    .to_bytes();
     assert!(body.is_empty(), "a new watch ends immediately");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_is_work_for_its_connection_until_it_has_caught_up() {
+    let fixture = Fixture::listed().await;
+    let connection = ClientLimiter::default().cpu().connect([127, 0, 0, 1].into());
+    let mut request = Extensions::new();
+    request.insert(connection.clone());
+    let plan = fixture.watch(WatchKind::State).await.plan;
+    let mut body = watch(plan, &RequestGuard::unlimited(), None, &request);
+    while tokio::time::timeout(Duration::from_secs(1), body.frame()).await.is_ok() {
+        assert!(connection.has_work(), "during the initial events");
+    }
+    assert!(!connection.has_work());
+    fixture.changed(&[103], 100, 110).await;
+    body.frame().await.unwrap().unwrap();
+    assert!(!connection.has_work(), "during a new event");
 }
 
 #[tokio::test(start_paused = true)]
@@ -332,7 +355,12 @@ async fn initial_events_are_sent_before_the_whole_snapshot_is_read() {
     /// An upper bound on one batch plus one chunk of read-ahead from the shard.
     const MAX_READ_AHEAD: usize = 1_024 + 512;
     let fixture = Fixture::of(OBJECTS).await;
-    let mut body = watch(fixture.watch(WatchKind::State).await.plan, &RequestGuard::unlimited(), None, None);
+    let mut body = watch(
+        fixture.watch(WatchKind::State).await.plan,
+        &RequestGuard::unlimited(),
+        None,
+        &Extensions::new(),
+    );
     let mut sent = events_of(body.frame().await);
     assert!((1..MAX_READ_AHEAD).contains(&sent), "{sent}");
     fixture.list(ListId(2), OBJECTS + 1).await;

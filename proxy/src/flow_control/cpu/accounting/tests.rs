@@ -20,9 +20,28 @@ const PLENTY: Duration = Duration::from_secs(3_600);
 impl ConnectionClient {
     /// Runs a future in the time slices of a client that stays light.
     fn work<'a, T: Send + 'a>(&self, future: impl Future<Output = T> + Send + 'a) -> BoxFuture<'a, T> {
-        let mut work =
+        let work = self.begin_work();
+        self.deliver(future.inspect(move |_| drop(work)))
+    }
+
+    /// Like [`Self::work`], for a connection whose watches have caught up.
+    fn deliver<'a, T: Send + 'a>(&self, future: impl Future<Output = T> + Send + 'a) -> BoxFuture<'a, T> {
+        let mut polls =
             ChargedFuture { future: Box::pin(future), connection: self.clone(), needs_slices: true };
-        Box::pin(async move { work.run_while(ClientWeight::Light).await.expect("it is light") })
+        Box::pin(async move { polls.run_while(ClientWeight::Light).await.expect("it is light") })
+    }
+
+    /// Whether a guard of the connection is held.
+    pub(crate) fn has_work(&self) -> bool {
+        self.client.lock().has_work()
+    }
+
+    /// Charges a poll that takes `time`, and returns whether the client is heavy then. Polls take no simulated time.
+    fn is_heavy_after(&self, time: Duration, poll: impl FnOnce()) -> bool {
+        let (scheduler, had_work) = (self.scheduler().expect("limits"), self.has_work());
+        poll();
+        self.client.lock().charge(&scheduler, had_work, time);
+        scheduler.is_heavy()
     }
 
     fn spend(&self, time: Duration) {
@@ -253,4 +272,50 @@ async fn the_tokens_of_a_user_share_time_slices_unless_they_write_a_lease() {
     tokio::time::advance(ACTIVE_PERIOD).await;
     send("two", &two, Method::PUT, ResponseSource::Upstream);
     assert!(run_concurrently(&two, &two.clone()), "a lone leader is not limited");
+}
+
+/// The connections of a user with a token for each, beside another active client.
+fn fleet<const SIZE: usize>(clients: &ClientLimiter) -> [ConnectionClient; SIZE] {
+    let user = User::named("fleet");
+    let fleet = std::array::from_fn(|number| {
+        let connection = clients.cpu().connect(ADDRESS);
+        let mut request = request(&format!("pod-{number}"), &connection);
+        clients.identify(&mut request);
+        Attribution::of(&request).unwrap().confirm(Some(user), ResponseSource::Mirror, StatusCode::OK);
+        connection
+    });
+    connection(clients, "other");
+    fleet
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fleet_that_only_receives_events_is_neither_queued_nor_heavy() {
+    let fleet: [_; 10] = fleet(&clients(1));
+    assert!(fleet.iter().all(|node| !node.is_heavy_after(PLENTY / 2, || ())));
+    let [one, two, ..] = &fleet;
+    assert!(!run_concurrently(one, two), "its requests share a time slice");
+    let is_delivered = one.work(async { two.deliver(async {}).now_or_never().is_some() });
+    assert_eq!(is_delivered.now_or_never(), Some(true));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fleet_is_heavy_by_its_requests_even_if_each_ends_within_one_poll() {
+    let time = PLENTY * 2 / 5;
+    let short = fleet(&clients(1)).map(|node| node.is_heavy_after(time, || drop(node.begin_work())));
+    assert_eq!(short, [false, false, true]);
+    let long = fleet(&clients(1)).map(|node| {
+        let work = node.begin_work();
+        node.is_heavy_after(Duration::ZERO, || ());
+        node.is_heavy_after(time, || drop(work))
+    });
+    assert_eq!(long, [false, false, true]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn events_beyond_the_rate_of_one_credential_are_charged_to_its_user() {
+    let [node] = fleet(&clients(1));
+    assert_eq!(
+        [(); 5].map(|()| node.is_heavy_after(PLENTY * 2 / 5, || ())),
+        [false, false, false, false, true]
+    );
 }
