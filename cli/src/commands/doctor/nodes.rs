@@ -20,8 +20,9 @@ const NAMESPACE_ANNOTATION: &str = "weir.dev/namespace";
 /// A kubelet has its own forwarder, a static pod. So it does not show that a node uses the DaemonSet's.
 const KUBELET: &str = "kubelet";
 const MAX_NAMED: usize = 10;
-const REMEDY: &str = "point their kube-proxy at the forwarder, which `kubeadm upgrade` undoes. If it is there, the log of \
-                      the forwarder's pod in kube-system says why it avoids weir, as for a minute after an outage";
+const REMEDY: &str = "point their kube-proxy or Cilium agent at the forwarder. `kubeadm upgrade` undoes that for kube-proxy. \
+                      If the client is there, the log of the forwarder's pod in kube-system says why it avoids weir, as \
+                      for a minute after an outage";
 
 /// The nodes of one release, according to its forwarders and its pods of weir.
 #[derive(Default)]
