@@ -16,7 +16,7 @@ onDemand:
     - "*.cilium.io"
 
 # The agents' watches, in the encodings that they ask for. With these loaded, the first rollout is cheap too.
-# Secrets are left out, so weir may not read them. So are ConfigMaps, of which an agent watches only one.
+# Secrets are left out, so weir may not read them. An agent also watches one ConfigMap, which starts a mirror of all ConfigMaps.
 preload:
   - services:protobuf
   - endpointslices.discovery.k8s.io:protobuf

@@ -16,8 +16,8 @@ import (
 	"weir.dev/tests/real/internal/manual"
 )
 
-// setups are the two cases of the example.
-var setups = map[string]cilium.Values{"with-kube-proxy": {}, "without-kube-proxy": {WithoutKubeProxy: true}}
+// setups are the two cases of the example, and a user whose own extraEnv replaces the example's.
+var setups = map[string]cilium.Values{"with-kube-proxy": {}, "without-kube-proxy": {WithoutKubeProxy: true}, "streaming-lists": {StreamsLists: true}}
 
 func TestAgentKnowsTheSameAsItsTwin(t *testing.T) {
 	check(t, cluster.ProvideReleasedBinary(must(manual.Checkout())(t)))

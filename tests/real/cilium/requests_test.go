@@ -41,8 +41,10 @@ func (r *recorder) record(t *testing.T, request *http.Request) {
 		t.Errorf("%s accepts the encodings %q", request.URL, encodings)
 	}
 	query := request.URL.Query()
-	for _, noise := range []string{"timeout", "timeoutSeconds", "resourceVersion"} {
-		query.Del(noise)
+	query.Del("timeout")
+	query.Del("timeoutSeconds")
+	if revision := query.Get("resourceVersion"); revision != "" && revision != "0" {
+		query.Set("resourceVersion", cilium.RevisionPlaceholder)
 	}
 	path := strings.TrimSuffix(request.URL.Path+"?"+query.Encode(), "?")
 	r.mu.Lock()
@@ -79,22 +81,26 @@ func (s *site) startRecorder(t *testing.T) (*recorder, client.Endpoint) {
 // certain leaves out the reads that depend on timing. The agent repeats a get after a conflict, and may have seen all definitions
 // before it begins the watch that follows their list.
 func certain(lines []string) cilium.State {
-	const afterList = cilium.DefinitionsPath + "?allowWatchBookmarks=true&watch=true\t"
+	const afterList = cilium.DefinitionsPath + "?allowWatchBookmarks=true&resourceVersion=" + cilium.RevisionPlaceholder
 	lines = slices.DeleteFunc(slices.Clone(lines), func(line string) bool { return strings.HasPrefix(line, afterList) })
 	isRepeatedGet := func(a, b string) bool { return a == b && !strings.Contains(a, "?") }
 	return cilium.State{"requests": slices.CompactFunc(lines, isRepeatedGet)}
 }
 
-// With WEIR_RECORD=1, this test rewrites the recording.
+// With WEIR_RECORD=1, this test rewrites the recordings.
 func TestRequestsAreThoseRecorded(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, cilium.Values{})
-	var recorded []string
-	for _, request := range cilium.Requests(cilium.NodePlaceholder) {
-		recorded = append(recorded, request.Path+"\t"+request.Accept)
-	}
 	for name, values := range setups {
 		t.Run(name, func(t *testing.T) {
+			recording := cilium.PlainLists
+			if values.StreamsLists {
+				recording = cilium.StreamingLists
+			}
+			var recorded []string
+			for _, request := range recording.Requests(cilium.NodePlaceholder) {
+				recorded = append(recorded, request.Path+"\t"+request.Accept)
+			}
 			check(t, s.Upgrade(t.Context(), values))
 			r, endpoint := s.startRecorder(t)
 			agent := s.startAgent(t, cilium.AgentOptions{Server: endpoint})
@@ -106,11 +112,10 @@ func TestRequestsAreThoseRecorded(t *testing.T) {
 				return compare(certain(r.sorted()), certain(recorded))
 			})
 			if err != nil && os.Getenv("WEIR_RECORD") != "" {
-				recorded = r.sorted()
-				path := filepath.Join(must(cluster.Root())(t), cilium.RequestsFile)
-				check(t, os.WriteFile(path, []byte(strings.Join(recorded, "\n")+"\n"), 0o644))
+				path := filepath.Join(must(cluster.Root())(t), cilium.RecordingsDir, string(recording))
+				check(t, os.WriteFile(path, []byte(strings.Join(r.sorted(), "\n")+"\n"), 0o644))
 			} else if err != nil {
-				t.Errorf("the agent differs from %s, which WEIR_RECORD=1 rewrites:\n%v", cilium.RequestsFile, err)
+				t.Errorf("the agent differs from %s, which WEIR_RECORD=1 rewrites:\n%v", recording, err)
 			}
 		})
 	}

@@ -25,8 +25,11 @@ var alwaysPassed = []string{
 	"leases.coordination.k8s.io",
 }
 
-// largeKinds are those whose initial events must come from a mirror too. Unless a fleet asks, weir takes those of a small collection
-// from a direct read, which the audit log shows as the agent's list.
+// notPreloaded are the resources whose mirrors the first agent starts. Its list of them is passed.
+var notPreloaded = []string{"configmaps", "customresourcedefinitions.apiextensions.k8s.io"}
+
+// largeKinds are those whose initial events must come from a mirror too. Unless a fleet asks, a streaming list of a small collection
+// begins with a direct read, which the audit log shows as the agent's list.
 var largeKinds = []string{"services", "endpointslices.discovery.k8s.io", "ciliumidentities.cilium.io", "ciliumendpoints.cilium.io"}
 
 // weirPod is a running pod of the chart's Deployment.
@@ -108,7 +111,7 @@ func (w weirPod) mirroredWatches(t *testing.T) map[string]int {
 func (w weirPod) awaitAgent(t *testing.T, before map[string]int) {
 	t.Helper()
 	wanted := map[string]int{}
-	for _, request := range cilium.Requests(cilium.NodeName(ownNode)) {
+	for _, request := range cilium.PlainLists.Requests(cilium.NodeName(ownNode)) {
 		// An agent watches the definitions only while it starts.
 		if request.IsWatch() && !slices.Contains(alwaysPassed, request.Resource()) && !strings.HasPrefix(request.Path, cilium.DefinitionsPath) {
 			wanted[request.Resource()]++
@@ -136,7 +139,8 @@ func (w weirPod) assertNothingPassed(t *testing.T) {
 	for _, s := range w.metric(t, "weir_requests_total") {
 		isPassed := isCollectionRead(s.labels["verb"]) && s.labels["source"] != "mirror" && s.labels["source"] != "canceled"
 		isAllowed := strings.HasSuffix(s.labels["resource"], cilium.Group) && slices.Contains(w.allowedReasons, s.labels["source"])
-		if isPassed && !isAllowed && !slices.Contains(alwaysPassed, s.labels["resource"]) {
+		isFirstList := slices.Contains(notPreloaded, s.labels["resource"]) && s.labels["source"] == "lone request" && s.value == 1
+		if isPassed && !isAllowed && !isFirstList && !slices.Contains(alwaysPassed, s.labels["resource"]) {
 			passed = append(passed, s)
 		}
 	}

@@ -40,7 +40,7 @@ func TestTheCiliumExampleGrantsItsKindsAndNoSecrets(t *testing.T) {
 
 func TestTheCiliumExamplePreloadsTheRecordedWatches(t *testing.T) {
 	preloads := strings.Split(flag(renderCiliumExample(t).workloads(t)[0].container().Args, "preload"), ",")
-	requests := cilium.Requests(cilium.NodeName(0))
+	requests := cilium.PlainLists.Requests(cilium.NodeName(0))
 	watches := slices.DeleteFunc(requests, func(r cilium.Request) bool { return !r.IsWatch() })
 	if len(watches) == 0 {
 		t.Fatal("the recording has no watches")
@@ -59,6 +59,7 @@ func TestCiliumsValuesNameTheForwardersKubeconfig(t *testing.T) {
 		ExtraArgs         []string
 		ExtraVolumes      []corev1.Volume
 		ExtraVolumeMounts []corev1.VolumeMount
+		ExtraEnv          []corev1.EnvVar
 	}
 	if err := yaml.UnmarshalStrict(must(os.ReadFile(inCheckout(t, "deploy/examples/cilium/agent.yaml")))(t), &values); err != nil {
 		t.Fatal(err)

@@ -65,11 +65,11 @@ func (i *Installation) kubeconfigFiles(ctx context.Context, localTokenDir string
 	if options.Forwarder == "" {
 		return map[string]string{"ca.crt": string(options.Server.CA), "kubeconfig": fmt.Sprintf(`apiVersion: v1
 kind: Config
-clusters: [{name: suite, cluster: {server: %q, certificate-authority: ca.crt}}]
+clusters: [{name: suite, cluster: {server: %q, tls-server-name: %q, certificate-authority: ca.crt}}]
 users: [{name: pod, user: {tokenFile: %q}}]
 contexts: [{name: suite, context: {cluster: suite, user: pod}}]
 current-context: suite
-`, options.Server.URL, localTokenDir+"/token")}, nil
+`, options.Server.URL, options.Server.ServerName, localTokenDir+"/token")}, nil
 	}
 	var configMap corev1.ConfigMap
 	if err := i.get(ctx, systemPath+"/configmaps/"+forwarderConfigMap, &configMap); err != nil {

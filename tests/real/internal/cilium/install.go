@@ -54,6 +54,8 @@ type Installation struct {
 type Values struct {
 	// WithoutKubeProxy adds the example's file for such a cluster, with the plane's address.
 	WithoutKubeProxy bool
+	// StreamsLists leaves out the example's variable that turns streaming lists off.
+	StreamsLists bool
 	// Set has arguments of `helm --set`.
 	Set []string
 }
@@ -110,6 +112,9 @@ func (i *Installation) Upgrade(ctx context.Context, values Values) error {
 			return err
 		}
 		args = append(args, "--values", withoutKubeProxyValues, "--set", "k8sServiceHost="+host+",k8sServicePort="+port)
+	}
+	if values.StreamsLists {
+		args = append(args, "--set", "extraEnv=null")
 	}
 	for _, value := range values.Set {
 		args = append(args, "--set", value)

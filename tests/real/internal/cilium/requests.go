@@ -3,34 +3,49 @@
 package cilium
 
 import (
-	_ "embed"
+	"embed"
 	"strings"
 )
 
-// RequestsFile is the recording, relative to tests/real. TestRequestsAreThoseRecorded of cilium/ compares it with the real agent.
-const RequestsFile = "internal/cilium/requests.tsv"
+// Recording is a file with the reads of a starting agent. TestRequestsAreThoseRecorded of cilium/ compares it with the real agent.
+type Recording string
 
-// NodePlaceholder stands for the agent's node in the recording.
-const NodePlaceholder = "NODE"
+const (
+	// PlainLists is the agent with the example's values.
+	PlainLists Recording = "requests.tsv"
+	// StreamingLists is the agent with Values.StreamsLists.
+	StreamingLists Recording = "streaming-requests.tsv"
+)
+
+// RecordingsDir is relative to tests/real.
+const RecordingsDir = "internal/cilium"
+
+const (
+	// NodePlaceholder stands for the agent's node in a recording.
+	NodePlaceholder = "NODE"
+	// RevisionPlaceholder stands for the resourceVersion of the list that a watch follows.
+	RevisionPlaceholder = "REVISION"
+)
 
 // AcceptEncoding is the value of that header in each of the requests.
 const AcceptEncoding = "gzip"
 
-//go:embed requests.tsv
-var recording string
+//go:embed *.tsv
+var recordings embed.FS
 
 // Request is a GET request of the agent.
 type Request struct {
-	// Path has the query too, without timeouts and resourceVersion.
+	// Path has the query too, without timeouts.
 	Path   string
 	Accept string
 }
 
 // Requests returns the reads that the agent of a node sends while it starts, with the chart's default features. They are sorted, and
 // a read that the agent sends twice is there twice.
-func Requests(node string) []Request {
+func (r Recording) Requests(node string) []Request {
+	text, _ := recordings.ReadFile(string(r)) // both files are embedded
 	var requests []Request
-	for line := range strings.Lines(recording) {
+	for line := range strings.Lines(string(text)) {
 		if path, accept, isRequest := strings.Cut(strings.TrimSpace(line), "\t"); isRequest {
 			requests = append(requests, Request{strings.ReplaceAll(path, NodePlaceholder, node), accept})
 		}

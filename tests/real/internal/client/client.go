@@ -21,6 +21,8 @@ type Endpoint struct {
 	Name string
 	URL  string
 	CA   []byte
+	// ServerName is the name in the server's certificate, if that is not the URL's host.
+	ServerName string
 	// AccessLog is empty unless the server is a weir that writes one.
 	AccessLog AccessLog
 }
@@ -83,7 +85,7 @@ func NewWithCertificate(endpoint Endpoint, certificate tls.Certificate, token, a
 }
 
 func newClient(endpoint Endpoint, token, agent string, config *tls.Config) *Client {
-	config.RootCAs = x509.NewCertPool()
+	config.RootCAs, config.ServerName = x509.NewCertPool(), endpoint.ServerName
 	config.RootCAs.AppendCertsFromPEM(endpoint.CA)
 	transport := &http.Transport{
 		TLSClientConfig:     config,
