@@ -18,10 +18,11 @@ const (
 	servicesPerTenNodes = 16
 	appReplicas         = 20
 
-	idleTime        = 40 * time.Second
-	rolledOutApps   = 8
-	rolloutInterval = 6 * time.Second
-	restartSpread   = 30 * time.Second
+	idleTime      = 40 * time.Second
+	rolledOutApps = 8
+	// These two leave room on two cores at the largest size. On full cores, each program's wait is mostly one for the others.
+	rolloutInterval = 12 * time.Second
+	restartSpread   = 45 * time.Second
 	// forwarderSpread is the interval of a forwarder's checks.
 	forwarderSpread = 15 * time.Second
 	// startSpread is for a start of the nodes that is not measured.
@@ -63,6 +64,17 @@ func runCluster(ctx context.Context, s settings) error {
 			return fmt.Errorf("CLUSTER_SCRAPES: %w", err)
 		}
 	}
+	if plan.hasAgents() {
+		err = runAgentLoad(ctx, s, plan)
+	}
+	if plan.hasHollowNodes() && ctx.Err() == nil {
+		err = errors.Join(err, runHollowNodes(ctx, s, plan))
+	}
+	return err
+}
+
+// runHollowNodes runs every phase but that of the agents.
+func runHollowNodes(ctx context.Context, s settings, plan clusterPlan) error {
 	began, hardware := time.Now(), machine()
 	c, err := kubemark.Start(ctx, kubemark.Shape{Nodes: plan.nodes, Apps: (plan.nodes + 1) / 2, Replicas: appReplicas})
 	if err != nil {

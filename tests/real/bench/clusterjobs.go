@@ -66,8 +66,10 @@ func (r *clusterRun) runJobs(ctx context.Context, conditions string) error {
 	}
 	var text strings.Builder
 	fmt.Fprintf(&text, "`%s` %s\n", jobsSection, conditions)
-	newTable(&text, "", "load", "side", "apiserver: CPU s", "etcd: CPU s", "weir's own CPU s", "lists of Events", "at the apiserver",
-		"their wait in ms: median", "99th percentile")
+	newTable(&text, "", slices.Concat(
+		[]any{"load", "side", "apiserver: CPU s", "etcd: CPU s"}, priceColumns,
+		[]any{"lists of Events", "at the apiserver", "their wait in ms: median", "99th percentile"},
+	)...)
 	text.WriteString(jobs.rows.String())
 	fmt.Printf("\n%s", &text)
 	if r.plan.jobsDocument != "" && len(r.faults) == faults {
@@ -138,17 +140,13 @@ func (t *clusterTurn) measureJobs(ctx context.Context, runners *jobRunners) (m *
 
 // jobsRow returns a side's line of Markdown.
 func jobsRow(side string, m *kubemark.Measurement, lists *samples) string {
-	seconds := func(role kubemark.Role) string {
-		if m.ResidentBytes[role] == 0 {
-			return "–"
-		}
-		return fmt.Sprintf("%.1f", m.CPU[role].Seconds())
-	}
 	passed := m.Count(func(e audit.Entry) bool {
 		return e.Verb == "list" && e.ObjectRef.Resource == "events" && slices.Contains([]kubemark.Caller{airflowRunner, gitLabRunner}, kubemark.CallerOf(e))
 	})
 	var line strings.Builder
-	table{&line}.add(jobsPhase, side, seconds(kubemark.APIServer), seconds(kubemark.Etcd), seconds(kubemark.Weir), len(lists.latency), passed,
-		millis(lists.latency.p50()), millis(lists.latency.p99()))
+	table{&line}.add(slices.Concat(
+		[]any{jobsPhase, side, cpuCell(m, kubemark.APIServer), cpuCell(m, kubemark.Etcd)}, priceCells(m),
+		[]any{len(lists.latency), passed, millis(lists.latency.p50()), millis(lists.latency.p99())},
+	)...)
 	return line.String()
 }

@@ -17,7 +17,7 @@ import (
 
 const (
 	realNodes = 100
-	// clusterSizes ends where a rollout fills two cores on every side.
+	// clusterSizes ends where a larger rollout would fill two cores.
 	clusterSizes = "100,1000"
 	// middleSize is the largest size with more than a rollout.
 	middleSize = 1_000
@@ -31,6 +31,8 @@ const (
 	outagePhase  = "outage"
 	// jobsPhase has turns of its own, on the hollow nodes.
 	jobsPhase = "jobs"
+	// agentsPhase has a cluster of its own, without hollow nodes.
+	agentsPhase = "agents"
 )
 
 // clusterPhases are in the order in which they run.
@@ -52,6 +54,8 @@ type clusterPlan struct {
 	document string
 	// jobsDocument is the file for the table of the jobs, or "". That table is replaced as a whole.
 	jobsDocument string
+	// agentsDocument is the same for the table of the agents.
+	agentsDocument string
 	// keepsRows is set if the document's other rows stay.
 	keepsRows bool
 	// scrapes is the directory for the apiserver's metrics, or "".
@@ -76,7 +80,7 @@ func readClusterPlan(s settings) (clusterPlan, error) {
 	}
 	p := clusterPlan{
 		nodes:     number("CLUSTER_NODES", cmp.Or(os.Getenv("CLUSTER_NODES"), strconv.Itoa(realNodes)), 1),
-		phases:    selection("CLUSTER_PHASES", append(slices.Clone(clusterPhases), jobsPhase)),
+		phases:    selection("CLUSTER_PHASES", append(slices.Clone(clusterPhases), jobsPhase, agentsPhase)),
 		keepsRows: os.Getenv("CLUSTER_UPDATE") != "",
 		scrapes:   os.Getenv("CLUSTER_SCRAPES"),
 	}
@@ -102,6 +106,9 @@ func readClusterPlan(s settings) (clusterPlan, error) {
 	if isUsual && len(sides) == 0 && (p.document != "" || slices.Equal(p.phases, []string{jobsPhase})) {
 		p.jobsDocument = s.document
 	}
+	if len(sides) == 0 && (p.document != "" || slices.Equal(p.phases, []string{agentsPhase})) {
+		p.agentsDocument = s.document
+	}
 	return p, errors.Join(errs...)
 }
 
@@ -111,6 +118,13 @@ func sideNames() (names []string) {
 	}
 	return names
 }
+
+// hasAgents is false for a run that selects sizes, since the agents have their own.
+func (p clusterPlan) hasAgents() bool {
+	return slices.Contains(p.phases, agentsPhase) || len(p.phases) == 0 && os.Getenv("CLUSTER_SIZES") == ""
+}
+
+func (p clusterPlan) hasHollowNodes() bool { return !slices.Equal(p.phases, []string{agentsPhase}) }
 
 // sidesWithJobs leaves out the side managed, whose runners would read as those of the side runners do.
 func (p clusterPlan) sidesWithJobs() []clusterSide {

@@ -31,3 +31,14 @@ func TestTheJobsAloneReplaceOnlyTheirOwnTable(t *testing.T) {
 		}
 	}
 }
+
+func TestTheAgentsAloneNeedNoHollowNodesAndReplaceOnlyTheirOwnTable(t *testing.T) {
+	t.Setenv("WEIR_RELEASE", "newest")
+	for phases, want := range map[string][4]bool{"": {true, true, true, true}, "agents": {true, false, true, false}, "idle": {false, true, false, false}} {
+		t.Setenv("CLUSTER_PHASES", phases)
+		p, err := readClusterPlan(settings{document: "file"})
+		if got := [4]bool{p.hasAgents(), p.hasHollowNodes(), p.agentsDocument != "", p.document != ""}; err != nil || got != want {
+			t.Errorf("%q: got %v and %v, want %v", phases, got, err, want)
+		}
+	}
+}

@@ -75,7 +75,7 @@ func (t *clusterTurn) compareDeliveries(ctx context.Context, weir server, idleCo
 	each := microseconds(used[0].Seconds() - idleCores*elapsed.Seconds())
 	fmt.Printf("    %d changes of %d bytes, one every %v, in %.1f s: weir takes %.1f µs for a delivery, or %.1f with its idle cost; CPU s of listeners %.2f, of hollow %.2f\n",
 		round.changes, eventBytes, round.interval, elapsed.Seconds(), each, microseconds(used[0].Seconds()), used[1].Seconds(), used[2].Seconds())
-	floor, err := t.floorTime(ctx, round, eventBytes)
+	floor, err := floorTime(ctx, t.floor, t.cluster.Plane.Dir, t.size, round, eventBytes)
 	if err != nil {
 		// The side's other phases need no baseline.
 		t.fail(fmt.Errorf("weir-floor: %w", err))
@@ -115,20 +115,20 @@ func (r sliceRound) offsets() []time.Duration {
 
 // floorTime returns the CPU time in which weir-floor writes as many events to a socket for each watcher. Like weir, it writes the
 // events of one pause together.
-func (t *clusterTurn) floorTime(ctx context.Context, round sliceRound, eventBytes int) (time.Duration, error) {
+func floorTime(ctx context.Context, binary, logs string, watchers int, round sliceRound, eventBytes int) (time.Duration, error) {
 	// The greeting is looked up in the log, so each process needs a new one.
-	dir, err := os.MkdirTemp(t.cluster.Plane.Dir, floorSide)
+	dir, err := os.MkdirTemp(logs, floorSide)
 	if err != nil {
 		return 0, err
 	}
-	floor, err := startFloor(ctx, t.floor, dir)
+	floor, err := startFloor(ctx, binary, dir)
 	if err != nil {
 		return 0, err
 	}
 	defer floor.process.Kill()
 	ctx, disconnect := context.WithCancel(ctx)
 	defer disconnect()
-	sockets, err := floor.connect(ctx, t.size)
+	sockets, err := floor.connect(ctx, watchers)
 	if err != nil {
 		return 0, err
 	}

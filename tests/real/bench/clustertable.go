@@ -32,22 +32,43 @@ type clusterRow struct {
 // String returns the row's line of Markdown.
 func (r clusterRow) String() string {
 	m := r.measured
-	title, weir, median, tail := "", "–", "–", "–"
+	title, median, tail := "", "–", "–"
 	for _, load := range clusterLoads {
 		if load.phase == r.phase {
 			title = load.title
 		}
 	}
-	if m.ResidentBytes[kubemark.Weir] > 0 {
-		weir = fmt.Sprintf("%.1f", m.CPU[kubemark.Weir].Seconds())
-	}
 	if len(r.starts) > 0 {
 		median, tail = fmt.Sprintf("%.1f", r.starts.p50().Seconds()), fmt.Sprintf("%.1f", r.starts.p99().Seconds())
 	}
 	var line strings.Builder
-	table{&line}.add(r.size, title, withRemark(r.side, strings.Join(r.remarks, ", ")), fmt.Sprintf("%.1f", m.CPU[kubemark.APIServer].Seconds()),
-		int(m.ResidentBytes[kubemark.APIServer]>>20), len(m.Upstream), weir, median, tail)
+	table{&line}.add(slices.Concat(
+		[]any{r.size, title, withRemark(r.side, strings.Join(r.remarks, ", "))},
+		[]any{cpuCell(m, kubemark.APIServer), memoryCell(m, kubemark.APIServer), len(m.Upstream)}, priceCells(m), []any{median, tail},
+	)...)
 	return line.String()
+}
+
+// priceColumns are in every table of the subcommand: the cost of weir's side, and how busy the machine was.
+var priceColumns = []any{"weir's own CPU s", "MiB", "forwarders' CPU s", "busy cores"}
+
+func priceCells(m *kubemark.Measurement) []any {
+	return []any{cpuCell(m, kubemark.Weir), memoryCell(m, kubemark.Weir), cpuCell(m, kubemark.Forwarders), fmt.Sprintf("%.1f", m.BusyCores)}
+}
+
+// cpuCell is a dash for a role without a process.
+func cpuCell(m *kubemark.Measurement, role kubemark.Role) string {
+	if m.ResidentBytes[role] == 0 {
+		return "–"
+	}
+	return fmt.Sprintf("%.1f", m.CPU[role].Seconds())
+}
+
+func memoryCell(m *kubemark.Measurement, role kubemark.Role) string {
+	if m.ResidentBytes[role] == 0 {
+		return "–"
+	}
+	return thousands(int(m.ResidentBytes[role] >> 20))
 }
 
 // rowPosition is the size, load and side of a row, as numbers that sort the table.
@@ -103,7 +124,9 @@ func (t *clusterTable) add(row clusterRow) error {
 func (t *clusterTable) String() string {
 	var text strings.Builder
 	fmt.Fprintln(&text, t.heading)
-	newTable(&text, "", "nodes", "load", "side", "apiserver: CPU s", "MiB", "requests", "weir's own CPU s", "pods start in s: median", "99th percentile")
+	newTable(&text, "", slices.Concat(
+		[]any{"nodes", "load", "side", "apiserver: CPU s", "MiB", "requests"}, priceColumns, []any{"pods start in s: median", "99th percentile"},
+	)...)
 	for _, position := range slices.SortedFunc(maps.Keys(t.lines), func(a, b rowPosition) int { return slices.Compare(a[:], b[:]) }) {
 		text.WriteString(t.lines[position])
 	}

@@ -14,6 +14,7 @@
 #   CLUSTER_SIDES=direct,weir,managed,runners   runners has only the phase jobs, which managed lacks
 #   CLUSTER_PHASES=restart,idle,rollout,slices,outage   runs these at every size, in place of each size's own
 #   CLUSTER_PHASES=jobs        runs only the jobs, which are always on the hollow nodes, and publishes their table
+#   CLUSTER_PHASES=agents      runs only the node agents, which have a cluster of their own, and publishes their table
 #   CLUSTER_WEIRS=2            the processes of the side weir
 #   CLUSTER_UPDATE=1           publishes selected sizes, sides or phases too, and keeps the table's other rows
 #   CLUSTER_SCRAPES=DIR        an absolute path; receives the apiserver's metrics around each phase, and costs.tsv
@@ -42,6 +43,9 @@ cd "$(dirname "$0")/.."
 if [ "${1:-}" = cluster ]; then
   export WEIR_RELEASE=${WEIR_RELEASE:-newest}
   ./build.sh kube-controller-manager kube-scheduler hollow > /dev/null
+  # The benchmark itself has no network.
+  ./install-cilium.sh > /dev/null
+  PATH=$(../tools/build.sh helm):$PATH
 fi
 case "${1:-} ${WEIR_RELEASE:-}" in
   "cluster newest" | "weights newest") ./install-newest.sh ;;

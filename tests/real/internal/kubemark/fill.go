@@ -86,8 +86,6 @@ func (c *Cluster) CheckSchedulable(ctx context.Context) error {
 func (c *Cluster) createFixedObjects(ctx context.Context) error {
 	core := c.Admin.CoreV1()
 	errs := []error{
-		create(ctx, core.Namespaces().Create, &corev1.Namespace{ObjectMeta: named(weirNamespace)}),
-		create(ctx, core.ServiceAccounts(weirNamespace).Create, &corev1.ServiceAccount{ObjectMeta: named(weirAccount)}),
 		create(ctx, c.Admin.RbacV1().ClusterRoleBindings().Create, &rbacv1.ClusterRoleBinding{
 			ObjectMeta: named(proxyName), RoleRef: rbacv1.RoleRef{Kind: "ClusterRole", Name: "system:node-proxier"},
 			Subjects: []rbacv1.Subject{{Kind: rbacv1.ServiceAccountKind, Namespace: metav1.NamespaceSystem, Name: proxyName}},

@@ -14,6 +14,7 @@ import (
 	"slices"
 	"time"
 
+	"weir.dev/tests/real/internal/client"
 	"weir.dev/tests/real/internal/cluster"
 	"weir.dev/tests/real/internal/wait"
 )
@@ -88,7 +89,17 @@ func (c *Cluster) startForwardersOf(node int) error {
 
 // UsesWeir reports whether the setup puts a forwarder before the program.
 func (c *Cluster) UsesWeir(program Caller) bool {
-	return c.Setup != Direct && !c.Setup.LeavesNodes && (program == KubeProxy || !c.Setup.IsManaged)
+	return c.Setup != Direct && !c.Setup.LeavesNodes && (program == KubeProxy || !c.Setup.IsManaged && c.Setup.AgentPreload == "")
+}
+
+// AgentEndpoint returns the server of an agent on the node: the forwarder of kube-proxy, or the apiserver if weir is not installed.
+func (c *Cluster) AgentEndpoint(node int) client.Endpoint {
+	port := cluster.APIServerPort
+	if c.UsesWeir(KubeProxy) {
+		port = proxyForwarderPort
+	}
+	url := "https://" + hostPort(nodeAddress(node), port)
+	return client.Endpoint{Name: nodeName(node), URL: url, CA: c.Plane.ServerCA(), ServerName: "kubernetes.default.svc"}
 }
 
 func (c *Cluster) startHollow(spread time.Duration) error {

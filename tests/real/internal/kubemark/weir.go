@@ -3,7 +3,9 @@
 package kubemark
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -11,7 +13,10 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
+
+	corev1 "k8s.io/api/core/v1"
 
 	"weir.dev/tests/real/internal/client"
 	"weir.dev/tests/real/internal/cluster"
@@ -29,6 +34,8 @@ type Setup struct {
 	IsManaged bool
 	// LeavesNodes leaves the kube-proxies of a managed cluster direct too, so that weir has only the clients of Endpoint.
 	LeavesNodes bool
+	// AgentPreload is the --preload for node agents, which then are the only clients. Each has its node's forwarder of kube-proxy.
+	AgentPreload string
 	// CertificateLifetime is that of the first front-proxy certificate, or 0 for a day.
 	CertificateLifetime time.Duration
 }
@@ -86,6 +93,14 @@ func (c *Cluster) InstallWeir(ctx context.Context, setup Setup) error {
 	return c.StartWeirs(ctx)
 }
 
+func (c *Cluster) createWeirAccount(ctx context.Context) error {
+	core := c.Admin.CoreV1()
+	return errors.Join(
+		create(ctx, core.Namespaces().Create, &corev1.Namespace{ObjectMeta: named(weirNamespace)}),
+		create(ctx, core.ServiceAccounts(weirNamespace).Create, &corev1.ServiceAccount{ObjectMeta: named(weirAccount)}),
+	)
+}
+
 // authorizeWeir applies weir's roles and FlowSchema, and writes its kubeconfig.
 func (c *Cluster) authorizeWeir(ctx context.Context) error {
 	admin, err := c.Plane.WriteKubeconfig("admin", c.Plane.A.Direct(), cluster.AdminToken)
@@ -97,12 +112,17 @@ func (c *Cluster) authorizeWeir(ctx context.Context) error {
 	if c.Setup.IsManaged {
 		scope = "--tokens-only"
 	}
-	rbac := c.Plane.WeirCommand(ctx, "rbac", "--built-in", "--local-authorization", scope,
-		"--kubeconfig", admin, "--service-account", account, "--proxy-service-account", account)
-	rbac.Stderr = os.Stderr
+	args := []string{"rbac", "--built-in", "--local-authorization", scope, "--kubeconfig", admin, "--service-account", account, "--proxy-service-account", account}
+	for value := range strings.FieldsFuncSeq(c.Setup.AgentPreload, func(r rune) bool { return r == ',' }) {
+		resource, _, _ := strings.Cut(value, ":")
+		args = append(args, "--mirror="+resource)
+	}
+	rbac := c.Plane.WeirCommand(ctx, args...)
+	var warnings strings.Builder
+	rbac.Stderr = &warnings
 	roles, err := rbac.Output()
 	if err != nil {
-		return fmt.Errorf("weir rbac: %w", err)
+		return fmt.Errorf("weir rbac: %w\n%s", err, &warnings)
 	}
 	schema := filepath.Join(c.checkout, "deploy/kubernetes/flowschema.yaml")
 	if err := pipe(string(roles), c.Plane.Kubectl(ctx, admin, "apply", "--server-side", "--validate=false", "-f", "-", "-f", schema)); err != nil {
@@ -154,6 +174,21 @@ func (c *Cluster) KillWeirs(ctx context.Context, count int) error {
 	return c.updateService()
 }
 
+// WeirMetric returns the sum of a metric over the servers.
+func (c *Cluster) WeirMetric(ctx context.Context, name string) (sum float64, err error) {
+	for _, pod := range c.weirs {
+		metrics, err := cluster.Admin(hostPort(pod.address, adminPort)).Metrics(ctx)
+		if err != nil {
+			return 0, err
+		}
+		if !metrics.Has(name) {
+			return 0, fmt.Errorf("%s has no metric %s", pod.process.Name, name)
+		}
+		sum += metrics.Sum(name)
+	}
+	return sum, nil
+}
+
 func (p weirPod) checkReady() error {
 	_, err := fetch(hostPort(p.address, adminPort), "/readyz")
 	return err
@@ -161,11 +196,11 @@ func (p weirPod) checkReady() error {
 
 // commonArguments are those that the chart gives every process.
 func (c *Cluster) commonArguments() []string {
-	preload := "pods:protobuf"
+	preload := cmp.Or(c.Setup.AgentPreload, "pods:protobuf")
 	if c.UsesWeir(KubeProxy) {
 		preload += ",services:protobuf,endpointslices:protobuf,nodes:protobuf,servicecidrs:protobuf"
 	}
-	if !c.Setup.IsManaged {
+	if c.UsesWeir(Kubelet) {
 		preload += ",configmaps:protobuf,secrets:protobuf"
 	}
 	args := []string{"--kubeconfig", c.file("weir.kubeconfig"), "--discover-apiservers", "--memory-limit", "4Gi", "--preload", preload}

@@ -5,6 +5,7 @@ package kubemark
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -57,6 +58,20 @@ const patience = 3 * time.Minute
 // Start starts a control plane, and fills it with nodes and running pods. It returns with only etcd and the apiserver running.
 // weir will have its default timeouts and limits.
 func Start(ctx context.Context, shape Shape) (*Cluster, error) {
+	c, err := StartEmpty(ctx, shape.Nodes)
+	if err != nil {
+		return nil, err
+	}
+	c.Shape = shape
+	if err := errors.Join(c.fill(ctx), c.Stop()); err != nil {
+		c.Close()
+		return nil, fmt.Errorf("fill the cluster: %w", err)
+	}
+	return c, nil
+}
+
+// StartEmpty starts etcd and the apiserver. The nodes have only their addresses, at which they can run forwarders.
+func StartEmpty(ctx context.Context, nodes int) (*Cluster, error) {
 	root, err := cluster.Root()
 	if err != nil {
 		return nil, err
@@ -68,7 +83,7 @@ func Start(ctx context.Context, shape Shape) (*Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &Cluster{Shape: shape, Plane: plane, checkout: filepath.Join(root, "../.."), audit: audit.NewLog(plane.A)}
+	c := &Cluster{Shape: Shape{Nodes: nodes}, Plane: plane, checkout: filepath.Join(root, "../.."), audit: audit.NewLog(plane.A)}
 	c.requests.path = c.file("requests.tsv")
 	c.processes.add(Etcd, plane.Etcd())
 	c.processes.add(APIServer, plane.A.Process())
@@ -88,13 +103,7 @@ func (c *Cluster) prepare(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := c.addNodeAddresses(); err != nil {
-		return err
-	}
-	if err := c.fill(ctx); err != nil {
-		return fmt.Errorf("fill the cluster: %w", err)
-	}
-	return c.Stop()
+	return errors.Join(c.addNodeAddresses(), resetRules(), c.createWeirAccount(ctx), os.WriteFile(c.requests.path, nil, 0o600))
 }
 
 // StopControllersAndNodes leaves weir and the forwarders running.

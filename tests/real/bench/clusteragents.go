@@ -1,0 +1,195 @@
+// The phase agents of the cluster subcommand: the agents of a network plugin follow pods that come and go, and are rolled out. It has a
+// cluster and a table of its own.
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"weir.dev/tests/real/internal/cilium"
+	"weir.dev/tests/real/internal/kubemark"
+)
+
+const (
+	// agentsSection marks the table in the document.
+	agentsSection = "CLUSTER_PHASES=" + agentsPhase + " " + clusterCommand
+
+	followingAgents  = 1_000
+	restartingAgents = 200
+	realAgents       = 20
+	// maxCostRatio is how far a stand-in's cost at the apiserver may be from a real agent's, in either direction.
+	maxCostRatio = 1.5
+
+	// mirrorSource stands for every response from a mirror.
+	mirrorSource = "mirror"
+)
+
+// agentsShape has the objects that each agent of the rollout reads.
+var agentsShape = cilium.Shape{Nodes: restartingAgents, Identities: 500, Endpoints: 3_000, Services: 1_000, Policies: 100}
+
+// agentsRun is the state of the phase.
+type agentsRun struct {
+	settings
+	cluster *kubemark.Cluster
+	plugin  *cilium.Installation
+	pods    *podChurn
+	tokens  []string // by node
+	// sides has the side direct first.
+	sides []clusterSide
+	rows  []agentsRow
+	// faults are the checks that failed after a row was measured.
+	faults []error
+}
+
+type agentsRow struct {
+	load, side string
+	agents     int
+	// measured has the apiserver's CPU time without that of the writes.
+	measured *kubemark.Measurement
+	waits    latencies
+}
+
+func runAgentLoad(ctx context.Context, s settings, plan clusterPlan) error {
+	began, hardware := time.Now(), machine()
+	c, err := kubemark.StartEmpty(ctx, scale(s, followingAgents))
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	version, err := c.Admin.Discovery().ServerVersion()
+	if err != nil {
+		return err
+	}
+	fmt.Printf("The logs of the agents' cluster are in %s.\n", c.Plane.Dir)
+	r := &agentsRun{settings: s, cluster: c}
+	if err := r.install(ctx, plan); err != nil {
+		return err
+	}
+	// The changes come first, since 1,000 agents would take minutes to read the objects of the rollout.
+	if err := r.followPods(ctx); err != nil {
+		return fmt.Errorf("pods come and go: %w", err)
+	}
+	if err := r.rollOut(ctx); err != nil {
+		return fmt.Errorf("rollout of the agents: %w", err)
+	}
+	text := r.table(fmt.Sprintf("`%s` on %s; kube-apiserver %s.", agentsSection, hardware, version.GitVersion))
+	fmt.Printf("\n%s\nThe agents took %.0f minutes.\n", text, time.Since(began).Minutes())
+	if len(r.faults) > 0 || plan.agentsDocument == "" {
+		return errors.Join(r.faults...)
+	}
+	return publish(plan.agentsDocument, agentsSection, text)
+}
+
+func (r *agentsRun) install(ctx context.Context, plan clusterPlan) (err error) {
+	preloads, err := cilium.Preloads()
+	if err != nil {
+		return err
+	}
+	for _, side := range plan.sides {
+		if side.setup != kubemark.Direct {
+			side.setup.AgentPreload = strings.Join(preloads, ",")
+		}
+		if !side.setup.LeavesNodes {
+			r.sides = append(r.sides, side)
+		}
+	}
+	if r.plugin, err = cilium.Install(ctx, r.cluster.Plane); err != nil {
+		return err
+	}
+	r.pods, r.tokens = &podChurn{plugin: r.plugin}, make([]string, r.cluster.Nodes)
+	return inParallel(len(r.tokens), 4, func(node int) (err error) {
+		r.tokens[node], err = r.plugin.Token(ctx, node)
+		return err
+	})
+}
+
+// onSide runs a turn with the side's weir and the forwarders of so many nodes. The turn's context ends before they do.
+func (r *agentsRun) onSide(ctx context.Context, side clusterSide, nodes int, turn func(context.Context) error) (err error) {
+	defer func() { err = errors.Join(err, r.cluster.Stop()) }()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	r.cluster.Nodes = nodes
+	if err := r.cluster.InstallWeir(ctx, side.setup); err != nil {
+		return err
+	}
+	if err := r.cluster.StartForwarders(ctx, scale(r.settings, forwarderSpread)); err != nil {
+		return err
+	}
+	// A new forwarder checks the apiserver once. A real one has done that long before a rollout of the agents.
+	if side.setup != kubemark.Direct {
+		if err := sleep(ctx, scale(r.settings, forwarderSpread)); err != nil {
+			return err
+		}
+	}
+	if err := turn(ctx); err != nil {
+		return fmt.Errorf("%s: %w", side.name, err)
+	}
+	return nil
+}
+
+// addRow takes the cores that the same writes cost the apiserver without agents.
+func (r *agentsRun) addRow(row agentsRow, writeCores float64) {
+	m := row.measured
+	m.CPU[kubemark.APIServer] -= time.Duration(writeCores * float64(m.Elapsed))
+	r.rows = append(r.rows, row)
+	fmt.Printf("\n%s%s", row, m.Report())
+}
+
+// directRow returns a load's row of the side direct, unless that side was not selected.
+func (r *agentsRun) directRow(load string) (agentsRow, bool) {
+	n := slices.IndexFunc(r.rows, func(row agentsRow) bool { return row.load == load && row.side == "direct" })
+	if n < 0 {
+		return agentsRow{}, false
+	}
+	return r.rows[n], true
+}
+
+// checkSources fails the benchmark unless mirrors have served every read of the large kinds.
+func (r *agentsRun) checkSources(side clusterSide, fleet *standIns) {
+	if side.setup == kubemark.Direct {
+		return
+	}
+	for resource, sources := range fleet.sources {
+		if sources[mirrorSource] == sum(sources) {
+			continue
+		}
+		fmt.Printf("    the reads of %s were answered by: %s\n", resource, percentages(sources))
+		if strings.HasPrefix(resource, "cilium") || resource == "services" || resource == slicesResource {
+			r.faults = append(r.faults, fmt.Errorf("%s: no mirror served some reads of %s", side.name, resource))
+		}
+	}
+}
+
+func (row agentsRow) apiserver() time.Duration { return row.measured.CPU[kubemark.APIServer] }
+func (row agentsRow) weir() time.Duration      { return row.measured.CPU[kubemark.Weir] }
+
+// String returns the row's line of Markdown.
+func (row agentsRow) String() string {
+	var line strings.Builder
+	table{&line}.add(slices.Concat(
+		[]any{row.agents, row.load, row.side, cpuCell(row.measured, kubemark.APIServer)}, priceCells(row.measured),
+		[]any{millis(row.waits.p50()), millis(row.waits.p99())},
+	)...)
+	return line.String()
+}
+
+func (r *agentsRun) table(heading string) string {
+	var text strings.Builder
+	fmt.Fprintln(&text, heading)
+	newTable(&text, "", slices.Concat(
+		[]any{"agents", "load", "side", "apiserver: CPU s"}, priceColumns, []any{"wait in ms: median", "99th percentile"},
+	)...)
+	for _, load := range []string{agentRolloutLoad, realAgentsLoad, streamingLoad, changesLoad} {
+		for _, row := range r.rows {
+			if row.load == load {
+				text.WriteString(row.String())
+			}
+		}
+	}
+	return text.String()
+}
