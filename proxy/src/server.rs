@@ -404,7 +404,7 @@ impl ConnectionContext {
             }
             adjust(&mut response);
             let long_running = response.extensions_mut().remove();
-            // A mirror's watch has its own guard until it has caught up. A passed watch cannot outrun the apiserver.
+            // A watch is mostly idle, so its body tells when it is work.
             let work = (!matches!(long_running, Some(LongRunning { is_watch: true }))).then_some(work);
             let count = move |frame: &Frame<Segments>| {
                 let _held_with_the_body = &work;

@@ -77,13 +77,14 @@ impl Proxy {
         }
         let is_long_running = is_long_running(&parts.method, &parts.uri);
         let is_http2 = parts.version == Version::HTTP_2;
+        let payer = parts.extensions.get().filter(|_| is_watch).cloned();
         let request = Request::from_parts(parts, body);
         // A fallback read should be as reliable as one served from the mirror.
         let response = match list.is_some() {
             true => self.passthrough.forward_read(request, pass).await,
             false => self.passthrough.forward(request, pass).await,
         };
-        let (mut parts, body) = response.into_parts();
+        let (mut parts, body) = response.map(|body| body.with_payer(payer)).into_parts();
         if is_long_running && parts.status.is_success() {
             parts.extensions.insert(LongRunning { is_watch });
         }

@@ -4,7 +4,7 @@
 use std::{
     collections::VecDeque,
     pin::Pin,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
     time::Duration,
 };
 
@@ -14,6 +14,8 @@ use http_body_util::BodyExt;
 use tokio::time::{Instant, timeout_at};
 use weir_upstream::ForwardedBody;
 
+use crate::flow_control::cpu::accounting::ConnectionClient;
+
 /// The body of an upstream response or of weir's own error.
 #[derive(Debug)]
 pub(crate) struct PassedBody {
@@ -21,6 +23,7 @@ pub(crate) struct PassedBody {
     buffered: VecDeque<Frame<Bytes>>,
     rest: Source,
     has_ended: bool,
+    payer: Option<ConnectionClient>,
 }
 
 #[derive(Debug)]
@@ -35,6 +38,7 @@ impl PassedBody {
         let bytes = bytes.into();
         Self {
             has_ended: false,
+            payer: None,
             buffered: VecDeque::new(),
             rest: Source::Full((!bytes.is_empty()).then_some(bytes)),
         }
@@ -43,6 +47,12 @@ impl PassedBody {
     /// Whether all of the body has been read ahead.
     pub(crate) fn is_buffered(&self) -> bool {
         self.has_ended
+    }
+
+    /// Counts each frame from upstream as work of a connection. A passed watch needs this in place of a guard: it may be idle
+    /// for hours, and compression hides where its initial events end.
+    pub(crate) fn with_payer(self, payer: Option<ConnectionClient>) -> Self {
+        Self { payer, ..self }
     }
 
     /// Reads ahead until `max_bytes` are buffered, the body ends or `timeout` elapses.
@@ -66,7 +76,7 @@ impl PassedBody {
 
 impl From<ForwardedBody> for PassedBody {
     fn from(body: ForwardedBody) -> Self {
-        Self { has_ended: false, buffered: VecDeque::new(), rest: Source::Upstream(body) }
+        Self { has_ended: false, buffered: VecDeque::new(), rest: Source::Upstream(body), payer: None }
     }
 }
 
@@ -83,7 +93,11 @@ impl Body for PassedBody {
             return Poll::Ready(Some(Ok(frame)));
         }
         match &mut this.rest {
-            Source::Upstream(body) => Pin::new(body).poll_frame(context),
+            Source::Upstream(body) => {
+                let frame = ready!(Pin::new(body).poll_frame(context));
+                drop(this.payer.as_ref().map(ConnectionClient::begin_work));
+                Poll::Ready(frame)
+            }
             Source::Full(bytes) => Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes)))),
         }
     }

@@ -71,7 +71,8 @@ struct WatchStream {
     guard: Option<RequestGuard>,
     /// The byte charge for initial events, while they are being sent.
     charge: Option<Box<ByteCharge>>,
-    /// Held until the watch has caught up for the first time, so that initial events and a replay cost as much as a list.
+    /// Held until the watch has caught up for the first time, so that initial events and a replay cost as much as a list. A
+    /// watch of Tables keeps it, since it encodes each event for itself.
     work: Option<Work>,
     coding: Coding,
     /// Set while a compressed watch sends initial events that others can share.
@@ -176,7 +177,7 @@ impl WatchStream {
             match if is_bookmark_due { FromHub::Unknown } else { self.read_hub() } {
                 FromHub::Encoded(parts) => return Ok(Some(parts.into())),
                 FromHub::Nothing => {
-                    self.work = None;
+                    self.work.take_if(|_| self.plan.frames.is_shareable());
                     poll_fn(|context| self.poll_idle(context)).await;
                 }
                 FromHub::Unknown => {

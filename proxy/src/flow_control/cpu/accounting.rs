@@ -5,10 +5,10 @@
 //! enough, because each made-up token would get its own time slices. It then belongs to the request's
 //! user, or to its credential if the user is unknown.
 //!
-//! A user pays for the work that it asks for. New events are not such work: their cost grows with the size of a fleet, and a
-//! heavy fleet would get them later and at a higher cost. So a connection whose watches have all caught up, and that has no
-//! other [`Work`], needs no time slice, and its credential's rate covers it first. Only the excess goes to the user. That
-//! still catches one credential with very many watches, or with a flood of frames that are no requests.
+//! A user pays for the work that it asks for. A mirror's new events, which all watchers share, are not such work: their cost
+//! grows with the size of a fleet, and a heavy fleet would get them later and at a higher cost. So a poll without [`Work`] is
+//! covered by its credential's rate first, and needs no time slice while the user is light. Only the excess goes to the user.
+//! That still catches one credential with very many watches, or with a flood of frames that are no requests.
 
 use std::future::poll_fn;
 use std::net::IpAddr;
@@ -229,7 +229,8 @@ impl ConnectionClient {
             .await
     }
 
-    /// Begins work that the client has asked for: a request until its response has ended, or a watch until it has caught up.
+    /// Begins work that the client has asked for: a request until its response has ended, a mirror's watch until it has caught
+    /// up, or a frame of a passed watch.
     pub(crate) fn begin_work(&self) -> Work {
         let mut client = self.client.lock();
         client.has_new_work = true;
