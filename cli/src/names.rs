@@ -23,7 +23,7 @@ use weir_upstream::Upstream;
 use self::catalog::Catalog;
 pub(crate) use self::catalog::Match;
 pub(crate) use self::prefix::PrefixNames;
-pub(crate) use self::preload::{Preloaded, parse as parse_preload};
+pub(crate) use self::preload::{Preloaded, parse as parse_preload, with_version};
 use crate::error::CliError;
 
 /// Resolves names against one cluster, whose discovery it reads at most once.
@@ -225,7 +225,7 @@ impl Mirrored {
     /// Warns about the names that the apiserver does not know yet, since each may be a typo.
     pub(crate) fn warn_of_unconfirmed(&self) {
         for unknown in &self.unconfirmed {
-            warn!(cause = %unknown, "a name in {} is taken as plural.group", self.flag);
+            warn!(cause = %unknown, "a name in {} is taken as plural.group, and its mirror waits for a definition", self.flag);
         }
     }
 

@@ -65,7 +65,7 @@ impl Preloaded {
 
 /// Reads `widgets.v1.example.com` as a version of `widgets.example.com`. Without a definition, nothing tells whether `v1` is a
 /// version or the start of the group, so weir waits for both resources.
-fn with_version(literal: &GroupResource) -> Option<NamedResource> {
+pub(crate) fn with_version(literal: &GroupResource) -> Option<NamedResource> {
     let (version, group) = catalog::split(&literal.group);
     let resource = GroupResource { group: group.into(), resource: literal.resource.clone() };
     (catalog::is_version(version) && group.contains('.'))

@@ -297,7 +297,8 @@ impl Mirrors {
 
     /// Whether the mirror has been started or its resource is configured.
     pub fn is_started(&self, id: &MirrorId) -> bool {
-        self.running.get(id).is_some() || self.options.policy.names(&id.group_resource())
+        let policy = &self.options.policy;
+        self.running.get(id).is_some() || policy.names(&id.group_resource()) || policy.is_preloaded(id)
     }
 
     /// Whether the mirror's last start failed. Calling this counts as use, which keeps the retries going.
@@ -359,15 +360,15 @@ impl Mirrors {
     /// Starts the mirrors of `--mirror`. Waits until each is ready, exceeds the
     /// memory limit, or has been forbidden to weir for 5 s.
     pub async fn start_configured(self: &Arc<Self>) -> Result<(), StartError> {
-        self.load(&self.options.policy.named, Representation::JSON).await
+        self.load(&self.options.policy.named, Representation::JSON).await.map(drop)
     }
 
-    /// Starts configured mirrors, and waits as [`Self::start_configured`] does.
+    /// Starts configured mirrors, and waits as [`Self::start_configured`] does. Returns those that it has started.
     pub(super) async fn load(
         self: &Arc<Self>,
         named: &[NamedResource],
         representation: Representation,
-    ) -> Result<(), StartError> {
+    ) -> Result<Vec<MirrorId>, StartError> {
         let mut retries = StartupRetries::default();
         let mut starting = Vec::new();
         for named in named {
@@ -380,9 +381,9 @@ impl Mirrors {
                 Err(source) => return Err(StartError::Describe { resource: named.resource.clone(), source }),
             }
         }
-        for id in starting {
+        for id in &starting {
             loop {
-                let entry = self.get_or_start_configured(&id);
+                let entry = self.get_or_start_configured(id);
                 let is_settled = |state: &MirrorState| match state {
                     MirrorState::Loading => false,
                     MirrorState::Refused => {
@@ -405,7 +406,7 @@ impl Mirrors {
                 }
             }
         }
-        Ok(())
+        Ok(starting)
     }
 
     fn get_or_start_configured(self: &Arc<Self>, id: &MirrorId) -> Arc<Entry> {

@@ -16,6 +16,7 @@ use crate::world::{Topology, World};
 
 /// The idle timeout of these tests.
 const IDLE: Duration = Duration::from_millis(400);
+const GAUGES: &str = "gauges.metering.weir.test";
 
 /// Starts a mirror and lists from it. The mirror is idle once the returned watch is dropped.
 async fn start_mirror(world: &World, collection: &Collection) -> WatchStream {
@@ -191,7 +192,6 @@ async fn preloading(topology: Topology, preloads: &[(&str, Option<&str>)]) -> Wo
 
 #[tokio::test(start_paused = true)]
 async fn a_preloaded_custom_resource_delays_no_start_and_is_mirrored_once_it_is_defined() {
-    const GAUGES: &str = "gauges.metering.weir.test";
     for topology in Topology::BOTH {
         let typos = [("gaugez.metering.weir.test", None), ("gauges.meter.weir.test", Some("v1"))];
         let world = preloading(topology, &[[(GAUGES, None)].as_slice(), &typos].concat()).await;
@@ -206,6 +206,34 @@ async fn a_preloaded_custom_resource_delays_no_start_and_is_mirrored_once_it_is_
         world.client.get(&Selection::all(&gauges).path("resourceVersion=0")).await.assert_mirrored();
         world.assert_no_passthrough(mark);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_preload_outlasts_a_refusal_that_the_shard_nodes_remember() {
+    let world = preloading(Topology::Nodes, &[(GAUGES, None)]).await;
+    let gauges = world.collection(GAUGES);
+    serve_gauges(&world, false);
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    // Another proxy's client asks just before the definition appears.
+    for node in 0..world.fleet().len() {
+        world.fleet().host(node).attach(&gauges.mirror_id()).await.unwrap_err();
+    }
+    serve_gauges(&world, true);
+    Box::pin(world.mirrors.load_preloads()).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(61)).await;
+    assert!(matches!(&*world.mirrors.state(&gauges.mirror_id()).unwrap().borrow(), MirrorState::Ready(_)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_single_list_starts_a_preload_whose_definition_was_deleted_and_created_again() {
+    let world = preloading(Topology::OneProcess, &[(GAUGES, None)]).await;
+    let gauges = world.collection(GAUGES);
+    Box::pin(world.mirrors.load_preloads()).await.unwrap();
+    serve_gauges(&world, false);
+    world.until("the mirror ends", || !has_mirror(&world, &gauges)).await;
+    serve_gauges(&world, true);
+    world.client.get(&Selection::all(&gauges).path("resourceVersion=0")).await;
+    assert!(has_mirror(&world, &gauges));
 }
 
 #[tokio::test(start_paused = true)]

@@ -38,7 +38,9 @@ pub(super) async fn check(
             }
             Err(unknown) => {
                 checks.push(check_unknown(name, preloaded_as, &unknown));
-                mirrored.extend(unknown.assumed);
+                // Of the two resources that such a preload may mean, the one with a version is far more likely.
+                let versioned = preloaded_as.and(unknown.assumed.as_ref()).and_then(names::with_version);
+                mirrored.extend(versioned.map(|named| named.resource).or(unknown.assumed));
             }
         }
     }
