@@ -139,7 +139,7 @@ func (r *agentsRun) deliverChanges(ctx context.Context, side clusterSide, writeC
 	if err := errors.Join(err, fleet.err()); err != nil {
 		return 0, err
 	}
-	r.addRow(agentsRow{changesLoad, side.name, len(r.tokens), m, fleet.delays(writes)}, writeCores)
+	r.addRow(agentsRow{load: changesLoad, side: side.name, agents: len(r.tokens), measured: m, waits: fleet.delays(writes)}, writeCores)
 	r.checkSources(side, fleet)
 	return int(fleet.wireBytes.Load() / deliveries), nil
 }

@@ -100,11 +100,11 @@ func (r *agentsRun) restartStandIns(ctx context.Context, side clusterSide, recor
 	if err := errors.Join(err, fleet.err()); err != nil {
 		return err
 	}
-	row := agentsRow{agentRolloutLoad, side.name, count, m, waits}
+	row := agentsRow{load: agentRolloutLoad, side: side.name, agents: count, measured: m, waits: waits}
 	if recording == cilium.StreamingLists {
 		row.load = streamingLoad
 	}
-	r.addRow(row, writeCores)
+	row = r.addRow(row, writeCores)
 	r.checkSources(side, fleet)
 	if direct, isMeasured := r.directRow(row.load); isMeasured && side.setup != kubemark.Direct {
 		goal := direct.apiserver() / 20
@@ -135,8 +135,7 @@ func (r *agentsRun) restartRealAgents(ctx context.Context, side clusterSide, wri
 	if err != nil {
 		return err
 	}
-	row := agentsRow{realAgentsLoad, side.name, count, m, waits}
-	r.addRow(row, writeCores)
+	row := r.addRow(agentsRow{load: realAgentsLoad, side: side.name, agents: count, measured: m, waits: waits}, writeCores)
 	if side.setup != kubemark.Direct {
 		return nil
 	}

@@ -41,7 +41,9 @@ type agentsRun struct {
 	tokens  []string // by node
 	// sides has the side direct first.
 	sides []clusterSide
-	rows  []agentsRow
+	// idleCores is the use of the running weir without agents, which is mostly that of the forwarders' checks.
+	idleCores float64
+	rows      []agentsRow
 	// faults are the checks that failed after a row was measured.
 	faults []error
 }
@@ -52,6 +54,8 @@ type agentsRow struct {
 	// measured has the apiserver's CPU time without that of the writes.
 	measured *kubemark.Measurement
 	waits    latencies
+	// idle is the part of weir's CPU time that it takes without agents too.
+	idle time.Duration
 }
 
 func runAgentLoad(ctx context.Context, s settings, plan clusterPlan) error {
@@ -120,11 +124,8 @@ func (r *agentsRun) onSide(ctx context.Context, side clusterSide, nodes int, tur
 	if err := r.cluster.StartForwarders(ctx, scale(r.settings, forwarderSpread)); err != nil {
 		return err
 	}
-	// A new forwarder checks the apiserver once. A real one has done that long before a rollout of the agents.
-	if side.setup != kubemark.Direct {
-		if err := sleep(ctx, scale(r.settings, forwarderSpread)); err != nil {
-			return err
-		}
+	if r.idleCores, err = r.measureIdleWeir(ctx); err != nil {
+		return err
 	}
 	if err := turn(ctx); err != nil {
 		return fmt.Errorf("%s: %w", side.name, err)
@@ -132,12 +133,28 @@ func (r *agentsRun) onSide(ctx context.Context, side clusterSide, nodes int, tur
 	return nil
 }
 
-// addRow takes the cores that the same writes cost the apiserver without agents.
-func (r *agentsRun) addRow(row agentsRow, writeCores float64) {
+// measureIdleWeir returns weir's cores during one check of each forwarder.
+func (r *agentsRun) measureIdleWeir(ctx context.Context) (float64, error) {
+	if r.cluster.Setup == kubemark.Direct {
+		return 0, nil
+	}
+	interval := func() error { return sleep(ctx, scale(r.settings, forwarderSpread)) }
+	// A new forwarder checks the apiserver once. A real one has done that long before a rollout of the agents.
+	if err := interval(); err != nil {
+		return 0, err
+	}
+	used, elapsed, err := meterCPU([][]int{r.cluster.PIDs(kubemark.Weir)}, interval)
+	return used[0].Seconds() / elapsed.Seconds(), err
+}
+
+// addRow takes the cores that the same writes cost the apiserver without agents. It returns the completed row.
+func (r *agentsRun) addRow(row agentsRow, writeCores float64) agentsRow {
 	m := row.measured
 	m.CPU[kubemark.APIServer] -= time.Duration(writeCores * float64(m.Elapsed))
+	row.idle = time.Duration(r.idleCores * float64(m.Elapsed))
 	r.rows = append(r.rows, row)
 	fmt.Printf("\n%s%s", row, m.Report())
+	return row
 }
 
 // directRow returns a load's row of the side direct, unless that side was not selected.
@@ -166,14 +183,20 @@ func (r *agentsRun) checkSources(side clusterSide, fleet *standIns) {
 }
 
 func (row agentsRow) apiserver() time.Duration { return row.measured.CPU[kubemark.APIServer] }
-func (row agentsRow) weir() time.Duration      { return row.measured.CPU[kubemark.Weir] }
+
+// weir returns the CPU time that the agents have added to weir's.
+func (row agentsRow) weir() time.Duration { return row.measured.CPU[kubemark.Weir] - row.idle }
 
 // String returns the row's line of Markdown.
 func (row agentsRow) String() string {
+	idle := "–"
+	if row.idle > 0 {
+		idle = fmt.Sprintf("%.1f", row.idle.Seconds())
+	}
 	var line strings.Builder
 	table{&line}.add(slices.Concat(
 		[]any{row.agents, row.load, row.side, cpuCell(row.measured, kubemark.APIServer)}, priceCells(row.measured),
-		[]any{millis(row.waits.p50()), millis(row.waits.p99())},
+		[]any{idle, millis(row.waits.p50()), millis(row.waits.p99())},
 	)...)
 	return line.String()
 }
@@ -182,7 +205,7 @@ func (r *agentsRun) table(heading string) string {
 	var text strings.Builder
 	fmt.Fprintln(&text, heading)
 	newTable(&text, "", slices.Concat(
-		[]any{"agents", "load", "side", "apiserver: CPU s"}, priceColumns, []any{"wait in ms: median", "99th percentile"},
+		[]any{"agents", "load", "side", "apiserver: CPU s"}, priceColumns, []any{"idle weir: CPU s", "wait in ms: median", "99th percentile"},
 	)...)
 	for _, load := range []string{agentRolloutLoad, realAgentsLoad, streamingLoad, changesLoad} {
 		for _, row := range r.rows {
