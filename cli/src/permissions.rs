@@ -146,7 +146,7 @@ impl Scope {
 
     fn rules_by_group(&self, verbs: &[&str]) -> Vec<PolicyRule> {
         let mut all = self.named.clone();
-        all.extend(weir_core::built_in::mirrored_on_demand().filter(|_| self.has_built_in));
+        all.extend(weir_core::policy::mirrored_on_demand().filter(|_| self.has_built_in));
         let mut by_group: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for GroupResource { group, resource } in &all {
             by_group.entry(group).or_default().push(resource);

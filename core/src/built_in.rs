@@ -1,7 +1,6 @@
 //! The resources that are built into kube-apiserver, so that their names need no cluster.
 
-use crate::policy::MirrorPolicy;
-use crate::resource::{GroupResource, GroupVersionResource};
+use crate::resource::GroupResource;
 
 const TABLE: &str = include_str!("built_in.tsv");
 
@@ -37,12 +36,9 @@ pub(crate) fn has_group(group: &str) -> bool {
     all().any(|row| &*row.resource.group == group)
 }
 
-/// The resources of a default apiserver that weir mirrors on demand, except Events, whose permission is granted apart.
-pub fn mirrored_on_demand() -> impl Iterator<Item = GroupResource> {
-    let watchable = all().filter(|row| row.can_watch && row.served != "gated" && !row.resource.is_events());
-    watchable.map(|row| row.resource).filter(|GroupResource { group, resource }| {
-        MirrorPolicy::default().allows(&GroupVersionResource::new(group, "", resource))
-    })
+/// The resources that can be listed and watched at an apiserver without feature gates.
+pub(crate) fn watchable_by_default() -> impl Iterator<Item = GroupResource> {
+    all().filter(|row| row.can_watch && row.served != "gated").map(|row| row.resource)
 }
 
 fn parse(line: &'static str) -> Option<BuiltIn> {

@@ -90,6 +90,14 @@ impl MirrorPolicy {
     }
 }
 
+/// The resources of a default apiserver that weir mirrors on demand, except Events, whose permission is granted apart.
+pub fn mirrored_on_demand() -> impl Iterator<Item = GroupResource> {
+    let watchable = built_in::watchable_by_default().filter(|resource| !resource.is_events());
+    watchable.filter(|GroupResource { group, resource }| {
+        MirrorPolicy::default().allows(&GroupVersionResource::new(group, "", resource))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

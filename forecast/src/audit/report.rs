@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use weir_core::GroupResource;
-use weir_core::built_in::mirrored_on_demand;
+use weir_core::policy::mirrored_on_demand;
 use weir_daemon::escape;
 use weir_daemon::format::first_of;
 use weir_reads::pass::PassReason;

@@ -14,6 +14,7 @@ use weir_upstream::{RequestBody, is_long_running};
 use super::Proxy;
 use super::outcome::Delegation;
 use super::upstream_watch::{Framing, UpstreamWatch};
+use crate::flow_control::cpu::accounting::ConnectionClient;
 use crate::flow_control::fallback::{FallbackPermit, LARGE_RESPONSE_BYTES, ListKey};
 use crate::pass::Pass;
 use crate::passthrough::{CheckedSelector, PassedBody, PassedWatch, asks_for_upgrade};
@@ -77,14 +78,14 @@ impl Proxy {
         }
         let is_long_running = is_long_running(&parts.method, &parts.uri);
         let is_http2 = parts.version == Version::HTTP_2;
-        let payer = parts.extensions.get().filter(|_| is_watch).cloned();
+        let connection = parts.extensions.get().filter(|_| is_watch).cloned();
         let request = Request::from_parts(parts, body);
         // A fallback read should be as reliable as one served from the mirror.
         let response = match list.is_some() {
             true => self.passthrough.forward_read(request, pass).await,
             false => self.passthrough.forward(request, pass).await,
         };
-        let (mut parts, body) = response.map(|body| body.with_payer(payer)).into_parts();
+        let (mut parts, body) = response.map(|body| charge_frames(body, connection)).into_parts();
         if is_long_running && parts.status.is_success() {
             parts.extensions.insert(LongRunning { is_watch });
         }
@@ -141,6 +142,15 @@ impl Proxy {
             rejection
         }
     }
+}
+
+/// Counts each frame of a passed watch as work of its connection. The watch holds no guard, since it may be idle for hours, and
+/// compression hides where its initial events end.
+fn charge_frames(mut body: PassedBody, connection: Option<ConnectionClient>) -> PassedBody {
+    if let Some(connection) = connection {
+        body.on_frame(move || drop(connection.begin_work()));
+    }
+    body
 }
 
 /// Ends a watch whose upstream connection breaks. A direct client reads EOF there and resumes, whereas a reset

@@ -3,6 +3,7 @@
 
 use std::{
     collections::VecDeque,
+    fmt,
     pin::Pin,
     task::{Context, Poll, ready},
     time::Duration,
@@ -14,8 +15,6 @@ use http_body_util::BodyExt;
 use tokio::time::{Instant, timeout_at};
 use weir_upstream::ForwardedBody;
 
-use crate::flow_control::cpu::accounting::ConnectionClient;
-
 /// The body of an upstream response or of weir's own error.
 #[derive(Debug)]
 pub(crate) struct PassedBody {
@@ -23,7 +22,15 @@ pub(crate) struct PassedBody {
     buffered: VecDeque<Frame<Bytes>>,
     rest: Source,
     has_ended: bool,
-    payer: Option<ConnectionClient>,
+    on_frame: Option<FrameCallback>,
+}
+
+struct FrameCallback(Box<dyn Fn() + Send + Sync>);
+
+impl fmt::Debug for FrameCallback {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("FrameCallback")
+    }
 }
 
 #[derive(Debug)]
@@ -38,7 +45,7 @@ impl PassedBody {
         let bytes = bytes.into();
         Self {
             has_ended: false,
-            payer: None,
+            on_frame: None,
             buffered: VecDeque::new(),
             rest: Source::Full((!bytes.is_empty()).then_some(bytes)),
         }
@@ -49,10 +56,9 @@ impl PassedBody {
         self.has_ended
     }
 
-    /// Counts each frame from upstream as work of a connection. A passed watch needs this in place of a guard: it may be idle
-    /// for hours, and compression hides where its initial events end.
-    pub(crate) fn with_payer(self, payer: Option<ConnectionClient>) -> Self {
-        Self { payer, ..self }
+    /// Calls `callback` whenever a frame or the end arrives from upstream.
+    pub(crate) fn on_frame(&mut self, callback: impl Fn() + Send + Sync + 'static) {
+        self.on_frame = Some(FrameCallback(Box::new(callback)));
     }
 
     /// Reads ahead until `max_bytes` are buffered, the body ends or `timeout` elapses.
@@ -76,7 +82,7 @@ impl PassedBody {
 
 impl From<ForwardedBody> for PassedBody {
     fn from(body: ForwardedBody) -> Self {
-        Self { has_ended: false, buffered: VecDeque::new(), rest: Source::Upstream(body), payer: None }
+        Self { has_ended: false, buffered: VecDeque::new(), rest: Source::Upstream(body), on_frame: None }
     }
 }
 
@@ -95,7 +101,9 @@ impl Body for PassedBody {
         match &mut this.rest {
             Source::Upstream(body) => {
                 let frame = ready!(Pin::new(body).poll_frame(context));
-                drop(this.payer.as_ref().map(ConnectionClient::begin_work));
+                if let Some(FrameCallback(callback)) = &this.on_frame {
+                    callback();
+                }
                 Poll::Ready(frame)
             }
             Source::Full(bytes) => Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes)))),

@@ -19,7 +19,7 @@ use weir_upstream::{BoxError, RequestBody};
 use self::scripted::{RawClient, ScriptedUpstream, http2_client, start_proxy, text, within, within_a_second};
 use super::{MAX_BUFFERED_BYTES, PassedBody, Passthrough};
 use crate::drain::Drain;
-use crate::flow_control::ClientLimiter;
+use crate::pass::Pass;
 
 fn data(text: &str) -> Frame<Bytes> {
     Frame::data(Bytes::copy_from_slice(text.as_bytes()))
@@ -98,19 +98,20 @@ async fn the_trace_context_is_passed_on_also_by_a_read_on_the_clients_behalf() {
 }
 
 #[tokio::test]
-async fn a_frame_of_a_passed_watch_is_work_but_the_open_watch_is_not() {
+async fn a_body_reports_a_frame_only_when_it_is_read() {
     let lifecycle = Lifecycle::new();
-    let response = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nevent\r\n";
+    let response = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nevent\r\n0\r\n\r\n";
     let (upstream, _heads) = ScriptedUpstream::raw(&lifecycle, response).await;
     let apiserver = scripted::upstream(&lifecycle, vec![upstream.url.clone()]).await;
     let passthrough = Passthrough::new(apiserver, lifecycle.clone(), Drain::new());
-    let (parts, ()) = Request::get("http://weir/api").body(()).unwrap().into_parts();
-    let response = within(passthrough.get_as_client(&parts, "/api/v1/secrets", "application/json")).await;
-    let connection = ClientLimiter::default().cpu().connect([127, 0, 0, 1].into());
-    let mut body = response.unwrap().into_body().with_payer(Some(connection.clone()));
-    assert!(!connection.has_new_work());
-    within(body.frame()).await.unwrap().unwrap();
-    assert!(connection.has_new_work() && !connection.has_work());
+    let request = Request::get("http://weir/api/v1/secrets?watch=1").body(super::empty_body()).unwrap();
+    let mut body = within(passthrough.forward(request, Pass::NotMirrored)).await.into_body();
+    let frames = Arc::new(Mutex::new(0));
+    let counted = frames.clone();
+    body.on_frame(move || *counted.lock().unwrap() += 1);
+    assert_eq!(*frames.lock().unwrap(), 0);
+    assert_eq!(within(body.frame()).await.unwrap().unwrap().into_data().unwrap(), "event");
+    assert_eq!(*frames.lock().unwrap(), 1);
 }
 
 #[tokio::test]

@@ -87,7 +87,7 @@ fn remedy(missing: &[&str], mirror: &[Text], release: Option<&Release>) -> Strin
 /// all but those that only `preload` takes.
 fn extra_resources(readable: &BTreeSet<String>) -> Vec<&str> {
     let mut defaults: BTreeSet<_> =
-        weir_core::built_in::mirrored_on_demand().map(|resource| resource.to_string()).collect();
+        weir_core::policy::mirrored_on_demand().map(|resource| resource.to_string()).collect();
     if !defaults.is_subset(readable) {
         defaults.clear();
     }
