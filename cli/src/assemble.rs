@@ -243,7 +243,7 @@ fn client_tls(
     upstream: &Upstream,
 ) -> Result<ClientTls, CliError> {
     let Process { lifecycle, reloads, .. } = process;
-    let tls = ClientTls::new(arguments.certificate(), arguments.client_ca_file.clone());
+    let tls = arguments.load(arguments.client_ca_file.clone());
     let tls = tls.map_err(|error| {
         CliError::usage("--tls-cert-file, --tls-private-key-file, --client-ca-file", error)
     })?;
@@ -290,7 +290,7 @@ async fn open_audit_sinks(process: &Process, listen: &ListenArguments) -> Result
     }
     if let Some(path) = &arguments.audit_webhook_config_file {
         let origin = Origin::Kubeconfig { path: Some(path.clone()), context: None };
-        let server = Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, lifecycle).await;
+        let server = Upstream::load(UpstreamOptions::new(origin, Vec::new()), lifecycle).await;
         let server = server.map_err(|error| CliError::usage("--audit-webhook-config-file", error))?;
         client_kubeconfig::protect(listen, server.source_files())?;
         process.certificates.add_audit_webhook(&server);

@@ -25,7 +25,7 @@ use self::verifier::CaVerifier;
 use crate::listener::ListenError;
 use crate::reload::{FileSet, ReloadMetrics, Reloadable};
 pub use crate::tls::subject::Subject;
-use crate::tls::{Certificate, SelfSigned, TlsError, provider, server_config};
+use crate::tls::{Certificate, SelfSigned, TlsError, TlsSettings, provider, server_config};
 use crate::{Lifecycle, Listener, SocketOptions};
 
 /// The source of the serving certificate.
@@ -85,21 +85,31 @@ pub struct ClientPort {
 }
 
 impl ClientTls {
+    /// [`Self::with_settings`] for the default settings.
+    pub fn new(certificate: ListenerCertificate, client_ca: Option<PathBuf>) -> Result<Self, TlsError> {
+        Self::with_settings(certificate, client_ca, TlsSettings::default())
+    }
+
     /// Loads or generates the serving certificate. With `client_ca`, the listener also requests optional
     /// client certificates.
-    pub fn new(certificate: ListenerCertificate, client_ca: Option<PathBuf>) -> Result<Self, TlsError> {
+    pub fn with_settings(
+        certificate: ListenerCertificate,
+        client_ca: Option<PathBuf>,
+        settings: TlsSettings,
+    ) -> Result<Self, TlsError> {
         let is_loopback_only = certificate == ListenerCertificate::Loopback;
         let (serving, ca_pem) = ServingCertificate::new(certificate)?;
         let serving = Arc::new(serving);
         let client_auth = match client_ca {
             None => ClientAuth::Disabled {
-                config: server_config(serving.clone(), None)?,
+                config: server_config(serving.clone(), None, &settings)?,
                 requesting_certificate: server_config(
                     serving.clone(),
                     Some(Arc::new(ignored::IgnoreCertificate)),
+                    &settings,
                 )?,
             },
-            Some(path) => ClientAuth::Enabled(load_client_ca(&serving, path)?),
+            Some(path) => ClientAuth::Enabled(load_client_ca(&serving, path, settings)?),
         };
         Ok(Self(Arc::new(Inner { serving, client_auth, ca_pem, is_loopback_only })))
     }
@@ -238,12 +248,13 @@ fn warn_if_nameless(pair: &CertifiedKey) {
 fn load_client_ca(
     serving: &Arc<ServingCertificate>,
     ca: PathBuf,
+    settings: TlsSettings,
 ) -> Result<Reloadable<ClientCa, TlsError>, TlsError> {
     let files = FileSet { name: "client-ca", paths: vec![ca.clone()] };
     let serving = serving.clone();
     Reloadable::read(files, move |contents| {
         let verifier = Arc::new(CaVerifier::from_pem(&ca, contents.get(&ca))?);
-        let config = server_config(serving.clone(), Some(verifier.clone()))?;
+        let config = server_config(serving.clone(), Some(verifier.clone()), &settings)?;
         Ok(ClientCa { config, verifier })
     })
 }

@@ -1,6 +1,6 @@
 //! Shared TLS helpers: PEM parsing, self-signed certificates and a static server configuration.
 //!
-//! Every configuration is built explicitly with the process's one crypto provider, [`provider`]. Otherwise
+//! Every configuration is built explicitly with a crypto provider of [`TlsSettings`]. Otherwise
 //! rustls would panic if a dependency enabled a second provider.
 //!
 //! Session resumption is disabled, because a resumed session keeps its original identity even after the
@@ -15,6 +15,7 @@ mod extensions;
 mod key_pair;
 mod names;
 mod policies;
+mod settings;
 pub(crate) mod signature;
 pub(crate) mod subject;
 pub(crate) mod verifier;
@@ -31,7 +32,7 @@ use rcgen::{
 };
 use rustls::{
     CertificateError, ServerConfig,
-    crypto::{CryptoProvider, aws_lc_rs},
+    crypto::CryptoProvider,
     server::{
         NoServerSessionStorage, ResolvesServerCert, VerifierBuilderError, WebPkiClientVerifier,
         danger::ClientCertVerifier,
@@ -50,7 +51,8 @@ pub use self::{certificate::Certificate, key_pair::parse_key_pair, verifier::ser
 pub use self::corked::poll_write_corked;
 pub use self::encode::to_pem;
 pub use self::key_pair::private_key;
-pub use self::verifier::{Verifier, host_names, is_valid_for, system_verifier};
+pub use self::settings::{CipherSuite, Group, MinVersion, TlsSettings, UnsupportedSetting};
+pub use self::verifier::{AnyServer, Verifier, host_names, is_valid_for, system_verifier};
 
 /// The names in every generated serving certificate.
 const LOOPBACK_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
@@ -113,18 +115,16 @@ pub enum TlsError {
     Make(#[from] rcgen::Error),
 }
 
-/// The process's crypto provider, aws-lc-rs. It is also installed as the default, for dependencies that do not
+/// The crypto provider of the default settings. It is also installed as the default, for dependencies that do not
 /// specify one.
 pub fn provider() -> Arc<CryptoProvider> {
     if let Some(installed) = CryptoProvider::get_default() {
         return Arc::clone(installed);
     }
-    // Prefer AES-128, like Go and so like Kubernetes' clients and servers. It takes 10 rounds instead of 14.
-    let mut provider = aws_lc_rs::default_provider();
-    provider.cipher_suites.sort_by_key(|suite| *suite != aws_lc_rs::cipher_suite::TLS13_AES_128_GCM_SHA256);
-    // If two threads race, the second install fails and both use the installed provider.
-    let _ = provider.install_default();
-    CryptoProvider::get_default().map_or_else(|| Arc::new(aws_lc_rs::default_provider()), Arc::clone)
+    let provider = TlsSettings::default().provider();
+    // If two threads race, the second install fails, and their providers are equal.
+    let _ = CryptoProvider::clone(&provider).install_default();
+    provider
 }
 
 impl ServerTls {
@@ -133,7 +133,7 @@ impl ServerTls {
         let SelfSigned { chain, key, ca_pem } = SelfSigned::new(&[])?;
         let pair = CertifiedKey::from_der(chain, key, &provider()).map_err(TlsError::Pair)?;
         Ok(Self {
-            config: server_config(Arc::new(SingleCertAndKey::from(pair)), None)?,
+            config: server_config(Arc::new(SingleCertAndKey::from(pair)), None, &TlsSettings::default())?,
             ca_pem: Some(ca_pem),
         })
     }
@@ -211,9 +211,10 @@ pub fn leaf_params(
 pub(crate) fn server_config(
     serving: Arc<dyn ResolvesServerCert>,
     verifier: Option<Arc<dyn ClientCertVerifier>>,
+    settings: &TlsSettings,
 ) -> Result<Arc<ServerConfig>, TlsError> {
-    let mut config = ServerConfig::builder_with_provider(provider())
-        .with_safe_default_protocol_versions()
+    let mut config = ServerConfig::builder_with_provider(settings.provider())
+        .with_protocol_versions(&settings.versions())
         .map_err(TlsError::Pair)?
         .with_client_cert_verifier(verifier.unwrap_or_else(WebPkiClientVerifier::no_client_auth))
         .with_cert_resolver(serving);

@@ -234,6 +234,17 @@ certificates:
   # With certManager: limits weir's own serving CA to the names of the serving certificate.
   nameConstraints: false
 
+# The flags of the same names at the apiserver. Empty allows all that weir has, which docs/reference/inputs.md lists.
+tls:
+  # VersionTLS12 or VersionTLS13.
+  minVersion: ""
+  # Names such as TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256. They apply to TLS 1.2 only.
+  cipherSuites: []
+  # Numbers, such as [23, 24] for P-256 and P-384.
+  curvePreferences: []
+  # The key exchanges that weir offers the apiserver. [29, 23, 24] suits a gateway that drops the post-quantum hello.
+  upstreamCurvePreferences: []
+
 clientCertificates:
   # A Secret that lets clients use certificates: client-ca.crt is the apiserver's client CA, and tls.crt and tls.key are
   # a front-proxy certificate and its key. That key can act as any user.

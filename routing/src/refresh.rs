@@ -234,7 +234,7 @@ mod tests {
             for (urls, has_name) in [(vec![named.clone()], true), (vec![named.clone(), other.clone()], false)]
             {
                 let origin = Origin::Kubeconfig { path: Some(path.clone()), context: None };
-                let upstream = Upstream::load(UpstreamOptions { origin, urls }, &lifecycle).await.unwrap();
+                let upstream = Upstream::load(UpstreamOptions::new(origin, urls), &lifecycle).await.unwrap();
                 match install::check_apiserver_name(&upstream).await {
                     Ok(()) if has_name => {}
                     Err(InstallError::Name(_)) if !has_name => {}

@@ -7,6 +7,7 @@ use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use weir_daemon::Lifecycle;
+use weir_daemon::tls::TlsSettings;
 
 use crate::{
     credentials::{CredentialStore, ReloadCause, TlsIdentity},
@@ -53,10 +54,10 @@ impl ServerRoute {
     pub async fn log_in(self, lifecycle: Lifecycle) -> Result<ServerAccess, LoadError> {
         self.settings.warn_of_risks();
         let store = if self.settings.lacks_scheme {
-            CredentialStore::new(Origin::Nothing, Settings::default(), &lifecycle)
+            CredentialStore::new(Origin::Nothing, Settings::default(), TlsSettings::default(), &lifecycle)
         } else {
             let origin = plain_http::reload_origin(self.origin, &self.settings, [&self.target])?;
-            CredentialStore::new(origin, self.settings, &lifecycle)
+            CredentialStore::new(origin, self.settings, TlsSettings::default(), &lifecycle)
         };
         let credentials = Arc::new(Box::pin(store).await?);
         Ok(ServerAccess(Endpoint::new(self.target, credentials, Arc::default(), Arc::default(), lifecycle)))

@@ -21,6 +21,7 @@ use kube::config::AuthInfo;
 use rustls::ClientConfig;
 use rustls_pki_types::CertificateDer;
 use tokio::sync::{mpsc, oneshot};
+use weir_daemon::tls::TlsSettings;
 use weir_daemon::{Lifecycle, tls::Certificate};
 
 use self::{
@@ -92,10 +93,11 @@ impl CredentialStore {
     pub(crate) async fn new(
         origin: Origin,
         settings: Settings,
+        tls: TlsSettings,
         lifecycle: &Lifecycle,
     ) -> Result<Self, LoadError> {
         let is_reloadable = !matches!(origin, Origin::Nothing);
-        let reloader = Reloader::load(origin, settings).await?;
+        let reloader = Reloader::load(origin, settings, tls).await?;
         let current = reloader.credentials();
         let (reloads, requests) = mpsc::channel(MAX_QUEUED_RELOADS);
         if is_reloadable {

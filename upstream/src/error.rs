@@ -276,7 +276,15 @@ impl ConnectError {
     pub fn remedy(&self) -> Option<&'static str> {
         match self {
             Self::Resolve { .. } => Some("check the host in the kubeconfig's server or in --upstream"),
-            Self::Tcp { .. } | Self::Timeout { .. } => Some(
+            Self::Timeout { .. } => Some(
+                "check that the apiserver runs at the kubeconfig's server or --upstream, and proxy-url, HTTPS_PROXY and \
+                 NO_PROXY. If a gateway drops the large post-quantum TLS hello, set --upstream-tls-curve-preferences=29,23,24",
+            ),
+            Self::Tls { source, .. } if !is_tls_error(source) => Some(
+                "if the apiserver runs, a gateway may drop the large post-quantum TLS hello; set \
+                 --upstream-tls-curve-preferences=29,23,24",
+            ),
+            Self::Tcp { .. } => Some(
                 "check that the apiserver runs at the kubeconfig's server or --upstream, and proxy-url, HTTPS_PROXY and \
                  NO_PROXY",
             ),

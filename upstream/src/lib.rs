@@ -16,7 +16,7 @@
 //! ```no_run,standalone_crate
 //! # use weir_upstream::{LoadError, Origin, Upstream, UpstreamOptions};
 //! async fn load(lifecycle: &weir_daemon::Lifecycle) -> Result<Upstream, LoadError> {
-//!     Upstream::load(UpstreamOptions { origin: Origin::InCluster, urls: Vec::new() }, lifecycle).await
+//!     Upstream::load(UpstreamOptions::new(Origin::InCluster, Vec::new()), lifecycle).await
 //! }
 //! ```
 

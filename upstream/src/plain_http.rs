@@ -56,7 +56,7 @@ mod tests {
         let file = TestFile::new(&kubeconfig(cluster, user));
         let origin = Origin::Kubeconfig { path: Some(file.path.clone()), context: None };
         let access = ServerRoute::read(&origin).await.unwrap().log_in(Lifecycle::new()).await;
-        let loaded = Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, &Lifecycle::new()).await;
+        let loaded = Upstream::load(UpstreamOptions::new(origin, Vec::new()), &Lifecycle::new()).await;
         assert_eq!(access.is_ok(), loaded.is_ok(), "{cluster} {user}");
         loaded
     }

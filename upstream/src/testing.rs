@@ -215,7 +215,7 @@ impl TestServer {
     pub(crate) async fn upstream(&self, lifecycle: &Lifecycle, user: &serde_json::Value) -> Upstream {
         let file = TestFile::new(&self.kubeconfig(user));
         let origin = Origin::Kubeconfig { path: Some(file.path.clone()), context: None };
-        Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, lifecycle).await.unwrap()
+        Upstream::load(UpstreamOptions::new(origin, Vec::new()), lifecycle).await.unwrap()
     }
 }
 
@@ -226,7 +226,7 @@ pub(crate) fn closed_url() -> http::Uri {
 
 /// Plain upstreams of these servers, without credentials.
 pub(crate) async fn anonymous_upstream(lifecycle: &Lifecycle, urls: Vec<http::Uri>) -> Upstream {
-    Upstream::load(UpstreamOptions { origin: Origin::Nothing, urls }, lifecycle).await.unwrap()
+    Upstream::load(UpstreamOptions::new(Origin::Nothing, urls), lifecycle).await.unwrap()
 }
 
 pub(crate) fn kubeconfig(cluster: &serde_json::Value, user: &serde_json::Value) -> String {

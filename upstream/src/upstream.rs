@@ -20,6 +20,7 @@ use tokio::sync::{Semaphore, broadcast};
 use tracing::{info, warn};
 use weir_daemon::reload::ReloadMetrics;
 use weir_daemon::tls::TlsError;
+use weir_daemon::tls::TlsSettings;
 use weir_daemon::{Lifecycle, Retried};
 
 pub use self::availability::InstanceEvent;
@@ -58,6 +59,15 @@ pub struct UpstreamOptions {
     pub origin: Origin,
     /// The URLs of the instances. If empty, each address of the origin's server is an instance.
     pub urls: Vec<Uri>,
+    /// The TLS settings of all connections to the instances, and to a proxy before them.
+    pub tls: TlsSettings,
+}
+
+impl UpstreamOptions {
+    /// Creates options with the default TLS settings.
+    pub fn new(origin: Origin, urls: Vec<Uri>) -> Self {
+        Self { origin, urls, tls: TlsSettings::default() }
+    }
 }
 
 /// Requests with the same affinity go to the same instance while it is reachable, as they would on a direct
@@ -103,7 +113,7 @@ impl Upstream {
         options: UpstreamOptions,
         lifecycle: &Lifecycle,
     ) -> Result<(Self, Option<Target>), LoadError> {
-        let UpstreamOptions { origin, urls } = options;
+        let UpstreamOptions { origin, urls, tls } = options;
         let (mut origin, mut settings) = origin.read_and_pin().await?;
         settings.warn_of_risks();
         let (server, named) = targets_of(&settings, &urls)?;
@@ -118,7 +128,7 @@ impl Upstream {
             settings = Settings::default();
         }
         let origin = plain_http::reload_origin(origin, &settings, server.iter().chain(&named))?;
-        let credentials = Arc::new(Box::pin(CredentialStore::new(origin, settings, lifecycle)).await?);
+        let credentials = Arc::new(Box::pin(CredentialStore::new(origin, settings, tls, lifecycle)).await?);
         let upstream = Self(Arc::new(Shared {
             instances: ArcSwap::default(),
             credentials,
@@ -440,7 +450,7 @@ mod tests {
 
     async fn named(urls: &[&str]) -> Upstream {
         let urls = urls.iter().map(|url| url.parse().unwrap()).collect();
-        Upstream::load(UpstreamOptions { origin: Origin::Nothing, urls }, &Lifecycle::new()).await.unwrap()
+        Upstream::load(UpstreamOptions::new(Origin::Nothing, urls), &Lifecycle::new()).await.unwrap()
     }
 
     #[tokio::test]
@@ -483,7 +493,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_configuration_without_a_server_is_rejected() {
-        let options = UpstreamOptions { origin: Origin::Nothing, urls: Vec::new() };
+        let options = UpstreamOptions::new(Origin::Nothing, Vec::new());
         let error = Upstream::load(options, &Lifecycle::new()).await.unwrap_err();
         assert!(matches!(error, LoadError::Url { .. }), "{error}");
     }

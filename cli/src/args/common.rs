@@ -10,6 +10,7 @@ use clap::builder::BoolishValueParser;
 use http::Uri;
 use weir_daemon::Lifecycle;
 use weir_daemon::listener::is_loopback;
+use weir_daemon::tls::{Group, TlsSettings};
 use weir_peer::PeerFiles;
 use weir_peer::members::{Members, NodeAddress, StaticNode, SystemResolver};
 use weir_shard_node::TickNamespace;
@@ -40,6 +41,10 @@ pub(crate) struct UpstreamArguments {
     /// kubeconfig's server is used while none of them responds.
     #[arg(long, conflicts_with = "upstream", help_heading = heading::UPSTREAM)]
     pub(crate) discover_apiservers: bool,
+    /// Key exchanges to offer the apiserver, by number. 29,23,24 leaves out the post-quantum ones, whose large hello some
+    /// gateways drop. Defaults to all that weir has.
+    #[arg(long, value_name = "NUMBER,…", value_delimiter = ',', help_heading = heading::UPSTREAM)]
+    upstream_tls_curve_preferences: Vec<Group>,
 }
 
 /// Options for discovering the shard nodes.
@@ -130,7 +135,9 @@ pub(crate) struct CommonArguments {
 impl UpstreamArguments {
     /// Loads the upstream configuration. Connects only to discover the apiservers.
     pub(crate) async fn load(self, lifecycle: &Lifecycle) -> Result<Upstream, CliError> {
-        let options = UpstreamOptions { origin: self.origin(), urls: self.upstream };
+        let origin = self.origin();
+        let tls = TlsSettings { groups: self.upstream_tls_curve_preferences, ..TlsSettings::default() };
+        let options = UpstreamOptions { origin, urls: self.upstream, tls };
         let loaded = match self.discover_apiservers {
             true => Box::pin(Upstream::load_and_discover(options, lifecycle)).await,
             false => Upstream::load(options, lifecycle).await,

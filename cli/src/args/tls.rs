@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 use http::HeaderName;
-use weir_daemon::clients::ListenerCertificate;
+use weir_daemon::clients::{ClientTls, ListenerCertificate};
+use weir_daemon::tls::{CipherSuite, Group, MinVersion, TlsError, TlsSettings};
 use weir_proxy::ConnectionLimits;
 use weir_upstream::{FrontProxyFiles, RequestHeaders};
 
@@ -31,6 +32,16 @@ pub(crate) struct TlsArguments {
     #[arg(default_missing_value = "", conflicts_with = "tls_cert_file")]
     #[arg(help_heading = heading::LISTENER)]
     tls_self_signed: Option<Vec<String>>,
+    /// Oldest version of TLS that clients may use: VersionTLS12 or VersionTLS13.
+    #[arg(long, value_name = "VERSION", default_value_t, help_heading = heading::LISTENER)]
+    tls_min_version: MinVersion,
+    /// Cipher suites that clients may use with TLS 1.2, named as for the apiserver. Defaults to all that weir has.
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',', help_heading = heading::LISTENER)]
+    tls_cipher_suites: Vec<CipherSuite>,
+    /// Key exchanges that clients may use, by number as for the apiserver: 23,24 are P-256 and P-384. Defaults to all that
+    /// weir has.
+    #[arg(long, value_name = "NUMBER,…", value_delimiter = ',', help_heading = heading::LISTENER)]
+    tls_curve_preferences: Vec<Group>,
     /// PEM file with the CAs of client certificates, equal to the apiserver's --client-ca-file and reloaded
     /// when it changes. Requires --proxy-client-cert-file.
     #[arg(long, value_name = "FILE", requires_all = ["proxy_client_cert_file", "proxy_client_key_file"])]
@@ -124,8 +135,23 @@ impl TlsArguments {
         }
         arguments
             .extend(tls_self_signed.iter().map(|names| format!("--tls-self-signed={}", names.join(","))));
+        arguments.push(format!("--tls-min-version={}", self.tls_min_version));
+        arguments.extend(self.tls_cipher_suites.iter().map(|suite| format!("--tls-cipher-suites={suite}")));
+        arguments.extend(
+            self.tls_curve_preferences.iter().map(|group| format!("--tls-curve-preferences={group}")),
+        );
         arguments.extend(max_connections.iter().map(|max| format!("--max-connections={max}")));
         arguments
+    }
+
+    /// Loads the TLS configuration of a listener with the serving certificate.
+    pub(crate) fn load(&self, client_ca: Option<PathBuf>) -> Result<ClientTls, TlsError> {
+        let settings = TlsSettings {
+            min_version: self.tls_min_version,
+            cipher_suites: self.tls_cipher_suites.clone(),
+            groups: self.tls_curve_preferences.clone(),
+        };
+        ClientTls::with_settings(self.certificate(), client_ca, settings)
     }
 
     pub(crate) fn certificate(&self) -> ListenerCertificate {

@@ -36,7 +36,7 @@ pub(crate) async fn start_routing(
     if let Some((address, ca_file)) = arguments.route_listen.zip(arguments.route_ca_file) {
         client_kubeconfig::protect(listen, [&ca_file])?;
         refresh::read_ca(&ca_file).await.map_err(|error| CliError::usage("--route-ca-file", error))?;
-        let tls = ClientTls::new(listen.tls.certificate(), None);
+        let tls = listen.tls.load(None);
         let tls = tls.map_err(|error| CliError::usage("--tls-cert-file, --tls-private-key-file", error))?;
         // The client listener counts the reloads of the same files.
         tls.spawn_reloader(lifecycle, &ReloadMetrics::default());

@@ -99,7 +99,7 @@ pub(crate) async fn advise(arguments: AdviseArguments) -> Result<(), CliError> {
 /// Scrapes the cluster's apiservers twice, `duration` apart.
 async fn observe_cluster(origin: Origin, duration: Duration) -> Result<metrics::Forecast, CliError> {
     let lifecycle = Lifecycle::new();
-    let upstream = Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, &lifecycle).await;
+    let upstream = Upstream::load(UpstreamOptions::new(origin, Vec::new()), &lifecycle).await;
     let upstream = upstream.map_err(|error| CliError::usage("--kubeconfig", error))?;
 
     let start = Instant::now();

@@ -126,7 +126,7 @@ async fn resolve(arguments: &RbacArguments) -> Result<BTreeSet<GroupResource>, C
 async fn load_upstream(arguments: &RbacArguments) -> Result<Result<Upstream, String>, CliError> {
     let RbacArguments { kubeconfig, context, .. } = arguments;
     let origin = Origin::Kubeconfig { path: kubeconfig.clone(), context: context.clone() };
-    match Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, &Lifecycle::new()).await {
+    match Upstream::load(UpstreamOptions::new(origin, Vec::new()), &Lifecycle::new()).await {
         Err(error) if kubeconfig.is_some() || context.is_some() => {
             Err(CliError::usage("--kubeconfig", error))
         }

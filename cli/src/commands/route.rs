@@ -96,7 +96,7 @@ async fn route_documents(arguments: &RouteArguments, documents: &mut [Document])
     let origin =
         Origin::Kubeconfig { path: arguments.kubeconfig.clone(), context: arguments.context.clone() };
     let lifecycle = Lifecycle::new();
-    let upstream = Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, &lifecycle).await;
+    let upstream = Upstream::load(UpstreamOptions::new(origin, Vec::new()), &lifecycle).await;
     let upstream = upstream.map_err(|error| CliError::usage("--kubeconfig", error))?;
     let connection = client::connect(&upstream).await;
     let connection = connection.map_err(|error| CliError::failed("connect to the cluster", error))?;

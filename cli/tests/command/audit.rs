@@ -16,7 +16,7 @@ use crate::repeats::get_authorized;
 
 pub(crate) async fn connect(kubeconfig: &Path, lifecycle: &Lifecycle) -> Connection {
     let origin = Origin::Kubeconfig { path: Some(kubeconfig.to_owned()), context: None };
-    let weir = Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, lifecycle).await.unwrap();
+    let weir = Upstream::load(UpstreamOptions::new(origin, Vec::new()), lifecycle).await.unwrap();
     weir.instances()[0].connect(Role::Feed).await.unwrap()
 }
 

@@ -146,7 +146,7 @@ impl Drop for Running {
 async fn get(running: &Running, path: &str) -> (u16, String, String) {
     let lifecycle = Lifecycle::new();
     let origin = Origin::Kubeconfig { path: Some(running.directory.join("kubeconfig")), context: None };
-    let options = UpstreamOptions { origin, urls: Vec::new() };
+    let options = UpstreamOptions::new(origin, Vec::new());
     let weir = Upstream::load(options, &lifecycle).await.unwrap();
     let connection = weir.instances()[0].connect(Role::Feed).await.unwrap();
     let response = get_authorized(&connection, path).await;

@@ -36,7 +36,7 @@ impl Clients {
     pub(crate) async fn of(running: &Running) -> Self {
         let lifecycle = Lifecycle::new();
         let origin = Origin::Kubeconfig { path: Some(running.directory.join("kubeconfig")), context: None };
-        let weir = Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, &lifecycle).await.unwrap();
+        let weir = Upstream::load(UpstreamOptions::new(origin, Vec::new()), &lifecycle).await.unwrap();
         Self { weir, lifecycle }
     }
 

@@ -36,7 +36,7 @@ async fn log_of_one_get(name: &str, flags: &[&str], uri: &str, answered_by: &str
 
     let lifecycle = Lifecycle::new();
     let origin = Origin::Kubeconfig { path: Some(running.directory.join("kubeconfig")), context: None };
-    let weir = Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, &lifecycle).await.unwrap();
+    let weir = Upstream::load(UpstreamOptions::new(origin, Vec::new()), &lifecycle).await.unwrap();
     let request = Request::get(uri)
         .header(AUTHORIZATION, format!("Bearer {READER}"))
         .header(USER_AGENT, HeaderValue::from_bytes(AGENT.as_bytes()).unwrap())

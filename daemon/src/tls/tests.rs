@@ -13,8 +13,8 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject};
 use tokio_rustls::{TlsAcceptor, TlsConnector, client::TlsStream};
 
 use super::{
-    ServerTls, TlsError, ca_params, certificate, parse_key_pair, policies, provider, server_config,
-    server_verifier, subject,
+    ServerTls, TlsError, TlsSettings, ca_params, certificate, parse_key_pair, policies, provider,
+    server_config, server_verifier, subject,
 };
 use crate::reload::Reloadable;
 
@@ -135,7 +135,8 @@ async fn loads_files_and_names_the_file_in_errors() {
 
     let load = |certificate: &Path| Reloadable::key_pair("serving", certificate.to_owned(), key.clone());
     let resolver = Arc::new(SingleCertAndKey::from(load(&certificate).unwrap().current()));
-    let server = ServerTls { config: server_config(resolver, None).unwrap(), ca_pem: None };
+    let server =
+        ServerTls { config: server_config(resolver, None, &TlsSettings::default()).unwrap(), ca_pem: None };
     handshake(&server, &client(&made.cert.pem(), &[]), "localhost").await.unwrap();
 
     let other = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();

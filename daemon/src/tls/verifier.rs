@@ -20,6 +20,10 @@ const APISERVER_LOOPBACK: &str = "apiserver-loopback-client";
 #[derive(Debug)]
 pub struct Verifier(pub(crate) Roots);
 
+/// Fails no handshake, whatever the certificate and its key. It is for a kubeconfig's `insecure-skip-tls-verify`.
+#[derive(Debug)]
+pub struct AnyServer;
+
 /// Builds a verifier from the content of a CA file. Like Go, it skips certificates that it cannot parse, and fails
 /// if none is left. The path is for error messages.
 pub fn server_verifier(path: &Path, pem: &[u8]) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
@@ -126,6 +130,41 @@ impl ServerCertVerifier for Verifier {
     }
 
     verify_signatures!();
+}
+
+impl ServerCertVerifier for AnyServer {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        signature::schemes()
+    }
 }
 
 impl ClientCertVerifier for Verifier {

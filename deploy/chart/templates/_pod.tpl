@@ -53,6 +53,14 @@ A pod template. Takes a dict:
 {{- if and $values.discoverApiservers (not (regexMatch "(^| )--upstream[= ]" (join " " $own.extraArgs))) }}
 {{- $args = append $args "--discover-apiservers" }}
 {{- end }}
+{{- $tls := $values.tls | default dict }}
+{{- $tlsFlags := dict "upstream-tls-curve-preferences" $tls.upstreamCurvePreferences }}
+{{- if not $isShard }}
+{{- $tlsFlags = merge $tlsFlags (dict "tls-min-version" $tls.minVersion "tls-cipher-suites" $tls.cipherSuites "tls-curve-preferences" $tls.curvePreferences) }}
+{{- end }}
+{{- range $flag, $value := $tlsFlags }}
+{{- if $value }}{{ $args = append $args (printf "--%s=%s" $flag (join "," $value)) }}{{ end }}
+{{- end }}
 {{- if and $values.ticks.enabled (ne .component "proxy") }}
 {{- $args = append $args (print "--tick=" .root.Release.Namespace) }}
 {{- end }}

@@ -4,7 +4,7 @@
 Fails if a key of values.yaml is missing, so that no template needs a second default. `helm upgrade --reuse-values` puts the
 installed chart's defaults in place of this chart's, and null deletes a key. The schema's `required` could name no remedy.
 `transition` and routing.allowLockoutInRevision are optional, since users set them for one upgrade and then remove them. So are
-defaultAudit and onDemand.events, which are on unless they are false, and `audit` and
+defaultAudit and onDemand.events, which are on unless they are false, and `audit`, `tls` and
 localAuthorization.trustAuthorizationConfig, which are unset by default.
 */}}
 {{- define "weir.validateKeys" -}}

@@ -151,8 +151,7 @@ mod tests {
         for status in [None, Some(503), Some(200)] {
             urls.push(server(&lifecycle, status, &responses).await);
         }
-        let upstream =
-            Upstream::load(UpstreamOptions { origin: Origin::Nothing, urls }, &lifecycle).await.unwrap();
+        let upstream = Upstream::load(UpstreamOptions::new(Origin::Nothing, urls), &lifecycle).await.unwrap();
         let mut webhook = Webhook::new(upstream);
         for _ in 0..2 {
             let (written, result) = webhook.write(&[Bytes::from_static(b"{}")]).await;

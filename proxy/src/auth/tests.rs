@@ -61,8 +61,7 @@ impl Apiserver {
             probes: watch::Sender::new(0),
         };
         lifecycle.spawn("apiserver", server.clone().accept(listener, lifecycle.clone()));
-        let upstream =
-            Upstream::load(UpstreamOptions { origin: Origin::Nothing, urls }, lifecycle).await.unwrap();
+        let upstream = Upstream::load(UpstreamOptions::new(Origin::Nothing, urls), lifecycle).await.unwrap();
         let options = AuthorizerOptions {
             upstream_authorizers,
             decisions: DecisionLimits { allowed: Duration::ZERO, ..DecisionLimits::default() },

@@ -58,7 +58,7 @@ mod tests {
             (AWAY, HERE, local_weir, None),
         ] {
             let urls = vec![format!("https://{server}").parse().unwrap()];
-            let options = UpstreamOptions { origin: Origin::Nothing, urls };
+            let options = UpstreamOptions::new(Origin::Nothing, urls);
             let upstream = Upstream::load(options, &Lifecycle::new()).await.unwrap();
             let mut headers = HeaderMap::new();
             for &(name, value) in received {

@@ -181,7 +181,7 @@ impl World {
         let mut urls: Vec<_> =
             self.instances.iter().map(|one| format!("http://{}", one.addr()).parse().unwrap()).collect();
         urls.rotate_left(instance);
-        let upstream = Upstream::load(UpstreamOptions { origin, urls }, &lifecycle).await.unwrap();
+        let upstream = Upstream::load(UpstreamOptions::new(origin, urls), &lifecycle).await.unwrap();
         let alone = members.is_empty().then(|| NodeAddress::from(address));
         let members = members.into_iter().chain(alone);
         let nodes = members.map(|address| StaticNode { index: 0, count: 1, address });

@@ -168,6 +168,21 @@ func TestOnlyProxiesGetTheMemoryForLocalReplicas(t *testing.T) {
 	}
 }
 
+func TestShardNodesGetOnlyTheTLSSettingTowardsTheAPIServer(t *testing.T) {
+	const values = "topology=sharded,tls.minVersion=VersionTLS13,tls.cipherSuites={TLS_AES_128_GCM_SHA256},tls.curvePreferences={4588,23},tls.upstreamCurvePreferences={29,23}"
+	for _, workload := range render(t, namespace, "--set", values).workloads(t) {
+		args := workload.container().Args
+		got := [4]string{flag(args, "upstream-tls-curve-preferences"), flag(args, "tls-min-version"), flag(args, "tls-cipher-suites"), flag(args, "tls-curve-preferences")}
+		want := [4]string{"29,23", "VersionTLS13", "TLS_AES_128_GCM_SHA256", "4588,23"}
+		if args[0] == "shard" {
+			want = [4]string{"29,23"}
+		}
+		if got != want {
+			t.Errorf("%s has %q, want %q", args[0], got, want)
+		}
+	}
+}
+
 func TestIPv4AloneCanBeChosen(t *testing.T) {
 	for _, w := range render(t, namespace, sharded, "--set=pods.ipFamily=IPv4").workloads(t) {
 		if args := w.container().Args; !strings.HasPrefix(flag(args, "listen"), "0.0.0.0:") || flag(args, "admin") != "0.0.0.0:9090" {

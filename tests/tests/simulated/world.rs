@@ -410,7 +410,7 @@ impl World {
         let tasks = Lifecycle::new();
         let relays: Vec<_> = instances.iter().map(|_| Relays::new(tasks.clone())).collect();
         let urls = cluster::urls(&instances, settings.has_relays.then_some(&relays));
-        let own = UpstreamOptions { origin, urls };
+        let own = UpstreamOptions::new(origin, urls);
         let mut options = own.clone();
         if settings.has_direct_nodes {
             options.urls = cluster::urls(&instances, None);

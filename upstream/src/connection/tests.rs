@@ -138,7 +138,7 @@ async fn a_peer_that_answers_no_pings_is_dead_within_45_seconds() {
     let file = crate::testing::TestFile::new(&server.kubeconfig(&json!({})));
     let origin = crate::Origin::Kubeconfig { path: Some(file.path.clone()), context: None };
     let urls = vec![format!("https://{relayed}").parse().unwrap()];
-    let options = crate::UpstreamOptions { origin, urls };
+    let options = crate::UpstreamOptions::new(origin, urls);
     let upstream = crate::Upstream::load(options, &lifecycle).await.unwrap();
     let connection = upstream.instances()[0].connect(Role::Feed).await.unwrap();
     let mut body = get(&connection, "/silent").await.into_body();

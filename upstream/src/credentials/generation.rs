@@ -18,7 +18,7 @@ use rustls_pki_types::CertificateDer;
 use secrecy::ExposeSecret;
 use tower::util::BoxCloneSyncService;
 use tower::{Layer, ServiceExt, service_fn};
-use weir_daemon::tls::{parse_key_pair, provider, server_verifier, system_verifier};
+use weir_daemon::tls::{AnyServer, TlsSettings, parse_key_pair, provider, server_verifier, system_verifier};
 
 use super::impersonation;
 use super::plugin::PluginCredential;
@@ -62,19 +62,21 @@ impl Credentials {
     /// Reads the files that `settings` name, on a thread that may block.
     pub(super) async fn build(
         settings: Settings,
+        tls: TlsSettings,
         plugin: Option<PluginCredential>,
         previous: Option<Arc<Self>>,
     ) -> Result<Self, LoadError> {
-        let build = move || Self::build_blocking(&settings, plugin.as_ref(), previous.as_deref());
+        let build = move || Self::build_blocking(&settings, &tls, plugin.as_ref(), previous.as_deref());
         tokio::task::spawn_blocking(build).await.map_err(LoadError::Interrupted)?
     }
 
     fn build_blocking(
         settings: &Settings,
+        tls: &TlsSettings,
         plugin: Option<&PluginCredential>,
         previous: Option<&Self>,
     ) -> Result<Self, LoadError> {
-        // kube uses the process's default crypto provider, so install ours first.
+        // kube's auth providers use the process's default crypto provider, so install ours first.
         provider();
         // kube would run the plugin itself, without a timeout.
         let mut user = AuthInfo { exec: None, ..settings.user.clone() };
@@ -86,7 +88,7 @@ impl Credentials {
             Some(previous) => previous.headers.clone(),
             None => header_source(&user)?,
         };
-        let anonymous = tls_config(settings).map_err(LoadError::credentials)?;
+        let anonymous = tls_config(settings, tls).map_err(LoadError::credentials)?;
         let pair = key_pair(&user).map_err(LoadError::credentials)?;
         let chain = pair.as_ref().map_or_default(|pair| pair.cert.clone());
         let mut own = anonymous.clone();
@@ -162,20 +164,18 @@ fn key_pair(user: &AuthInfo) -> Result<Option<CertifiedKey>, BoxError> {
 }
 
 /// The configuration without a client certificate.
-fn tls_config(settings: &Settings) -> Result<ClientConfig, BoxError> {
-    let mut config = Config::new(Uri::default());
-    config.accept_invalid_certs = settings.is_insecure;
-    // The verifier is replaced below, so kube need not load the system's CAs.
-    config.root_cert = Some(Vec::new());
-    let mut tls = config.rustls_client_config()?;
-    if !settings.is_insecure {
-        tls.dangerous().set_certificate_verifier(match &settings.ca {
-            Some(ca) => server_verifier(&ca.source, &ca.bytes)?,
-            None => system_verifier().ok_or(
-                "there is no certificate-authority, and the system has no CA certificates; add either",
-            )?,
-        });
-    }
+fn tls_config(settings: &Settings, allowed: &TlsSettings) -> Result<ClientConfig, BoxError> {
+    let verifier = match &settings.ca {
+        _ if settings.is_insecure => Arc::new(AnyServer),
+        Some(ca) => server_verifier(&ca.source, &ca.bytes)?,
+        None => system_verifier()
+            .ok_or("there is no certificate-authority, and the system has no CA certificates; add either")?,
+    };
+    let mut tls = ClientConfig::builder_with_provider(allowed.provider())
+        .with_protocol_versions(&allowed.versions())?
+        .dangerous()
+        .with_custom_certificate_verifier(verifier)
+        .with_no_client_auth();
     tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     // A resumed session keeps the identity of its first handshake.
     tls.resumption = Resumption::disabled();

@@ -12,6 +12,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tracing::{debug, warn};
 use weir_daemon::Retried;
+use weir_daemon::tls::TlsSettings;
 
 use super::generation::Credentials;
 use super::plugin::{self, PluginCredential};
@@ -52,6 +53,7 @@ pub(super) struct Reloader {
     origin: Origin,
     /// The last settings that could be read.
     settings: Settings,
+    tls: TlsSettings,
     is_origin_unreadable: bool,
     plugin: Option<PluginCredential>,
     plugin_due: Option<Instant>,
@@ -60,15 +62,19 @@ pub(super) struct Reloader {
 
 impl Reloader {
     /// Builds the first credentials. Here every failure is an error.
-    pub(super) async fn load(origin: Origin, settings: Settings) -> Result<Self, LoadError> {
+    pub(super) async fn load(
+        origin: Origin,
+        settings: Settings,
+        tls: TlsSettings,
+    ) -> Result<Self, LoadError> {
         let plugin = match plugin::configured(&settings.user) {
             Some(plugin) => Some(plugin::run(plugin).await?),
             None => None,
         };
-        let credentials = Credentials::build(settings.clone(), plugin.clone(), None).await?;
+        let credentials = Credentials::build(settings.clone(), tls.clone(), plugin.clone(), None).await?;
         let current = Arc::new(ArcSwap::from_pointee(credentials));
         let plugin_due = plugin.as_ref().and_then(refresh_time);
-        Ok(Self { origin, settings, is_origin_unreadable: false, plugin, plugin_due, current })
+        Ok(Self { origin, settings, tls, is_origin_unreadable: false, plugin, plugin_due, current })
     }
 
     /// The current generation, which the task replaces.
@@ -111,7 +117,8 @@ impl Reloader {
             self.run_plugin().await;
         }
         let previous = Some(self.current.load_full());
-        match Credentials::build(self.settings.clone(), self.plugin.clone(), previous).await {
+        match Credentials::build(self.settings.clone(), self.tls.clone(), self.plugin.clone(), previous).await
+        {
             Ok(credentials) => {
                 debug!(?cause, generation = credentials.generation, "reloaded the credentials");
                 self.current.store(Arc::new(credentials));

@@ -140,7 +140,7 @@ async fn on_a_401_credentials_are_read_again_and_the_request_is_sent_once_more()
     let token = TestFile::new("old");
     let file = TestFile::new(&server.kubeconfig(&json!({"tokenFile": token.path})));
     let origin = Origin::Kubeconfig { path: Some(file.path.clone()), context: None };
-    let upstream = Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, &lifecycle).await.unwrap();
+    let upstream = Upstream::load(UpstreamOptions::new(origin, Vec::new()), &lifecycle).await.unwrap();
     let connection = upstream.instances()[0].connect(Role::Feed).await.unwrap();
 
     std::fs::write(&token.path, "new").unwrap();
@@ -162,7 +162,7 @@ async fn the_kubeconfigs_tls_settings_apply_to_own_and_forwarded_requests() {
     let load = async |cluster: serde_json::Value| {
         let file = TestFile::new(&kubeconfig(&cluster, &json!({})));
         let origin = Origin::Kubeconfig { path: Some(file.path.clone()), context: None };
-        Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, &lifecycle).await.unwrap()
+        Upstream::load(UpstreamOptions::new(origin, Vec::new()), &lifecycle).await.unwrap()
     };
     let ca = TestFile::new(&server.authority.ca_pem);
     let other_ca = TestFile::new(&Authority::new(&[]).ca_pem);
@@ -224,13 +224,13 @@ async fn unusable_settings_are_rejected_with_a_clear_message() {
     for (cluster, user, expected) in cases {
         let file = TestFile::new(&kubeconfig(&cluster, &user));
         let origin = Origin::Kubeconfig { path: Some(file.path.clone()), context: None };
-        let options = UpstreamOptions { origin, urls: Vec::new() };
+        let options = UpstreamOptions::new(origin, Vec::new());
         let error = Upstream::load(options, &lifecycle).await.unwrap_err();
         let message = format!("{error}: {}", error.source().map_or_default(ToString::to_string));
         assert!(message.starts_with(expected), "{message}");
     }
     let origin = Origin::Kubeconfig { path: Some("/nonexistent/config".into()), context: None };
-    let error = Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, &lifecycle).await.unwrap_err();
+    let error = Upstream::load(UpstreamOptions::new(origin, Vec::new()), &lifecycle).await.unwrap_err();
     assert!(matches!(error, LoadError::Kubeconfig { .. }));
     assert_eq!(error.to_string(), "cannot use the kubeconfig /nonexistent/config");
 }
@@ -247,13 +247,13 @@ async fn an_exported_kubeconfig_has_the_same_user_and_the_given_server() {
     let text = upstream.export_listener_kubeconfig(server.address, &tls).unwrap();
     let file = TestFile::new(&text);
     let origin = Origin::Kubeconfig { path: Some(file.path.clone()), context: Some("weir".to_owned()) };
-    let again = Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, &lifecycle).await.unwrap();
+    let again = Upstream::load(UpstreamOptions::new(origin, Vec::new()), &lifecycle).await.unwrap();
     assert_eq!(own_identity(&again).await, "Bearer abc|||false");
 }
 
 async fn load(file: &TestFile, lifecycle: &Lifecycle) -> Upstream {
     let origin = Origin::Kubeconfig { path: Some(file.path.clone()), context: None };
-    Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, lifecycle).await.unwrap()
+    Upstream::load(UpstreamOptions::new(origin, Vec::new()), lifecycle).await.unwrap()
 }
 
 #[tokio::test]

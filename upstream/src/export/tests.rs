@@ -40,7 +40,7 @@ impl Fixture {
         let cluster = json!({"server": "https://127.0.0.1:1", "insecure-skip-tls-verify": true});
         let file = TestFile::new(&kubeconfig(&cluster, user));
         let origin = Origin::Kubeconfig { path: Some(file.path.clone()), context: None };
-        Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, &self.lifecycle).await.unwrap()
+        Upstream::load(UpstreamOptions::new(origin, Vec::new()), &self.lifecycle).await.unwrap()
     }
 }
 

@@ -105,7 +105,7 @@ async fn a_connection_attempt_that_a_balancer_cuts_is_retried() {
         let urls = if is_first { vec![relay, closed] } else { vec![closed, relay] };
         let file = TestFile::new(&good.kubeconfig(&serde_json::json!({})));
         let origin = Origin::Kubeconfig { path: Some(file.path.clone()), context: None };
-        let upstream = Upstream::load(UpstreamOptions { origin, urls }, &lifecycle).await.unwrap();
+        let upstream = Upstream::load(UpstreamOptions::new(origin, urls), &lifecycle).await.unwrap();
         let response = upstream.forward(request(Method::POST, "/"), ANY).await.unwrap();
         assert_eq!(read(response).await, name);
     }

@@ -104,7 +104,7 @@ impl FrameServer {
         });
         let file = super::TestFile::new(&super::kubeconfig(&cluster, &serde_json::json!({})));
         let origin = Origin::Kubeconfig { path: Some(file.path.clone()), context: None };
-        Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, lifecycle).await.unwrap()
+        Upstream::load(UpstreamOptions::new(origin, Vec::new()), lifecycle).await.unwrap()
     }
 
     pub(crate) fn received(&self) -> Vec<ReceivedRequest> {

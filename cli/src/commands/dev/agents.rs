@@ -29,7 +29,7 @@ impl Agents {
     /// Reads from the weir in `kubeconfig` until the process drains.
     pub(super) async fn start(self, kubeconfig: &Path, process: &Process) -> Result<(), CliError> {
         let origin = Origin::Kubeconfig { path: Some(kubeconfig.to_owned()), context: None };
-        let weir = Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, &process.lifecycle).await;
+        let weir = Upstream::load(UpstreamOptions::new(origin, Vec::new()), &process.lifecycle).await;
         let weir = weir.map_err(|error| CliError::failed("start the simulated node agents", error))?;
         let readiness = process.readiness.clone();
         process.lifecycle.spawn_until_shutdown("simulated node agents", async move {

@@ -45,7 +45,7 @@ impl SimulatedCluster {
         let urls = urls.collect::<Result<_, _>>();
         let urls =
             urls.map_err(|error| CliError::failed("parse the URLs of the simulated apiservers", error))?;
-        let loaded = Upstream::load(UpstreamOptions { origin, urls }, lifecycle).await;
+        let loaded = Upstream::load(UpstreamOptions::new(origin, urls), lifecycle).await;
         loaded.map_err(|error| CliError::failed("reach the simulated apiserver", error))
     }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use jiff::Timestamp;
 use rustls_pki_types::{CertificateDer, ServerName};
-use weir_daemon::clients::{ClientTls, ListenerCertificate};
+use weir_daemon::clients::ListenerCertificate;
 use weir_daemon::listener::ListenError;
 use weir_daemon::tls::{host_names, is_valid_for};
 use weir_peer::{Caller, PeerFiles, PeerTls};
@@ -68,7 +68,7 @@ pub(super) fn check_listener(listen: &ListenArguments) -> Check {
         ListenerCertificate::Loopback if !is_loopback => {
             Err(CliError::usage("--listen", ListenError::NotLoopback(listen.listen)))
         }
-        certificate => ClientTls::new(certificate, listen.tls.client_ca_file.clone()).map_err(|error| {
+        _ => listen.tls.load(listen.tls.client_ca_file.clone()).map_err(|error| {
             CliError::usage("--tls-cert-file, --tls-private-key-file, --client-ca-file", error)
         }),
     };

@@ -64,8 +64,7 @@ async fn start(cluster: Cluster) -> (PrefixNames, Shared) {
             tasks.spawn_until_shutdown("connection", serve(stream, Arc::clone(&served)));
         }
     });
-    let upstream =
-        Upstream::load(UpstreamOptions { origin: Origin::Nothing, urls }, &lifecycle).await.unwrap();
+    let upstream = Upstream::load(UpstreamOptions::new(Origin::Nothing, urls), &lifecycle).await.unwrap();
     (PrefixNames::new(upstream, lifecycle), cluster)
 }
 

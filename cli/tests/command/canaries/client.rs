@@ -36,7 +36,7 @@ impl Client {
         let path = running.directory.join(format!("kubeconfig-{name}"));
         std::fs::write(&path, config.to_string()).unwrap();
         let (lifecycle, origin) = (Lifecycle::new(), Origin::Kubeconfig { path: Some(path), context: None });
-        let weir = Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, &lifecycle).await.unwrap();
+        let weir = Upstream::load(UpstreamOptions::new(origin, Vec::new()), &lifecycle).await.unwrap();
         Self { name: name.to_owned(), weir, lifecycle, http1: None }
     }
 

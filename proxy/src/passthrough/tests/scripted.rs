@@ -199,7 +199,7 @@ pub(super) async fn upstream(lifecycle: &Lifecycle, urls: Vec<http::Uri>) -> Ups
     );
     std::fs::write(&path, text).unwrap();
     let origin = Origin::Kubeconfig { path: Some(path.clone()), context: None };
-    let upstream = Upstream::load(UpstreamOptions { origin, urls }, lifecycle).await.unwrap();
+    let upstream = Upstream::load(UpstreamOptions::new(origin, urls), lifecycle).await.unwrap();
     std::fs::remove_file(path).unwrap();
     upstream
 }

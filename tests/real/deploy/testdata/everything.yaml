@@ -13,6 +13,11 @@ onDemand:
   extraResources: [gauges.metering.weir.test]
 localAuthorization:
   authorizers: Node,RBAC
+tls:
+  minVersion: VersionTLS12
+  cipherSuites: [TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256]
+  curvePreferences: [4588, 23]
+  upstreamCurvePreferences: [29, 23, 24]
 ticks:
   enabled: true
 serve: &workload

@@ -107,7 +107,7 @@ async fn upstream(url: &str, ca_pem: &str, tasks: &Lifecycle) -> Upstream {
     });
     std::fs::write(&path, config.to_string()).unwrap();
     let origin = Origin::Kubeconfig { path: Some(path), context: None };
-    let upstream = Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, tasks).await.unwrap();
+    let upstream = Upstream::load(UpstreamOptions::new(origin, Vec::new()), tasks).await.unwrap();
     std::fs::remove_dir_all(directory).unwrap();
     upstream
 }

@@ -62,7 +62,7 @@ async fn dropped_attempts_delay_one_write_by_a_second_for_each_instance() {
         let file = TestFile::new(&servers[0].kubeconfig(&serde_json::json!({})));
         let origin = Origin::Kubeconfig { path: Some(file.path.clone()), context: None };
         let urls = servers.iter().map(TestServer::url).collect();
-        let upstream = Upstream::load(UpstreamOptions { origin, urls }, &lifecycle).await.unwrap();
+        let upstream = Upstream::load(UpstreamOptions::new(origin, urls), &lifecycle).await.unwrap();
         send(&upstream, Method::GET, "/").await;
         // Only the first instance has a connection for writes.
         connection_of_a_write(&upstream).await;

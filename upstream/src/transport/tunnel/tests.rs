@@ -109,7 +109,7 @@ async fn field(near: &mut BufReader<ProxiedStream>, skipped: usize) -> io::Resul
 async fn load(lifecycle: &Lifecycle, cluster: &Value, user: &Value) -> Upstream {
     let file = TestFile::new(&kubeconfig(cluster, user));
     let origin = Origin::Kubeconfig { path: Some(file.path.clone()), context: None };
-    Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, lifecycle).await.unwrap()
+    Upstream::load(UpstreamOptions::new(origin, Vec::new()), lifecycle).await.unwrap()
 }
 
 /// The responses to one of weir's own requests and to a forwarded one.

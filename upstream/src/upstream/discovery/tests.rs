@@ -70,7 +70,7 @@ impl Cluster {
         let cluster = json!({"server": server, "certificate-authority-data": STANDARD.encode(cas)});
         let file = TestFile::new(&kubeconfig(&cluster, &json!({})));
         let origin = Origin::Kubeconfig { path: Some(file.path.clone()), context: None };
-        (file, UpstreamOptions { origin, urls: Vec::new() })
+        (file, UpstreamOptions::new(origin, Vec::new()))
     }
 
     /// The indexes of the servers that are instances.

@@ -139,7 +139,7 @@ impl Servers {
         std::fs::write(&path, kubeconfig).unwrap();
         let origin = Origin::Kubeconfig { path: Some(path), context: None };
         let urls = urls.iter().map(|url| url.parse().unwrap()).collect();
-        let upstream = Upstream::load(UpstreamOptions { origin, urls }, lifecycle).await.unwrap();
+        let upstream = Upstream::load(UpstreamOptions::new(origin, urls), lifecycle).await.unwrap();
         std::fs::remove_dir_all(directory).unwrap();
         upstream
     }
