@@ -379,9 +379,9 @@ fn tls_remedy(error: &rustls::Error) -> Option<&'static str> {
             "renew the apiserver's certificate or its CA, which is invalid or has an unsupported algorithm, such as P-224",
         ),
         // A server sends this alert if the client offers no algorithm that fits its key.
-        rustls::Error::AlertReceived(AlertDescription::HandshakeFailure) => {
-            Some("check the key of the apiserver's certificate, and its cipher suites")
-        }
+        rustls::Error::AlertReceived(AlertDescription::HandshakeFailure) => Some(
+            "check the key of the apiserver's certificate, its cipher suites, and --upstream-tls-curve-preferences",
+        ),
         rustls::Error::InvalidMessage(_) => {
             Some("the server does not speak TLS; check its port, or use http:// on loopback")
         }

@@ -6,7 +6,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use rustls::crypto::aws_lc_rs::{cipher_suite, default_provider, kx_group};
+use rustls::crypto::aws_lc_rs::{ALL_KX_GROUPS, cipher_suite, default_provider};
 use rustls::crypto::{CryptoProvider, SupportedKxGroup};
 use rustls::version::{TLS12, TLS13};
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
@@ -28,15 +28,6 @@ const CIPHER_SUITES: [(&str, &SupportedCipherSuite); 9] = [
         "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256",
         &cipher_suite::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
     ),
-];
-
-/// In the order of preference. A client sends a key share for the first that it may use.
-const GROUPS: [&&dyn SupportedKxGroup; 5] = [
-    &kx_group::X25519MLKEM768,
-    &kx_group::SECP256R1MLKEM768,
-    &kx_group::X25519,
-    &kx_group::SECP256R1,
-    &kx_group::SECP384R1,
 ];
 
 /// The TLS settings of a listener or of a client. The default allows all that weir has.
@@ -78,7 +69,7 @@ pub enum UnsupportedSetting {
     #[error("weir lacks this cipher suite; remove it. weir has {}", CIPHER_SUITES.map(|(name, _)| name).join(", "))]
     CipherSuite,
     /// A key exchange.
-    #[error("weir lacks this key exchange; remove it. weir has the numbers {}", GROUPS.map(describe).join(", "))]
+    #[error("weir lacks this key exchange; remove it. weir has the numbers {}", describe_groups())]
     Group,
 }
 
@@ -90,12 +81,12 @@ impl TlsSettings {
                 || self.cipher_suites.is_empty()
                 || self.cipher_suites.contains(&CipherSuite(name))
         };
-        let allows_group = |group: &&&dyn SupportedKxGroup| {
-            self.groups.is_empty() || self.groups.contains(&Group::of(**group))
+        let allows_group = |group: &&dyn SupportedKxGroup| {
+            self.groups.is_empty() || self.groups.contains(&Group::of(*group))
         };
         Arc::new(CryptoProvider {
             cipher_suites: CIPHER_SUITES.into_iter().filter(allows_suite).map(|(_, suite)| *suite).collect(),
-            kx_groups: GROUPS.into_iter().filter(allows_group).copied().collect(),
+            kx_groups: ALL_KX_GROUPS.iter().copied().filter(allows_group).collect(),
             ..default_provider()
         })
     }
@@ -115,8 +106,9 @@ impl Group {
     }
 }
 
-fn describe(group: &&dyn SupportedKxGroup) -> String {
-    format!("{} ({:?})", Group::of(*group), group.name())
+fn describe_groups() -> String {
+    let groups = ALL_KX_GROUPS.iter().map(|group| format!("{} ({:?})", Group::of(*group), group.name()));
+    groups.collect::<Vec<_>>().join(", ")
 }
 
 impl FromStr for MinVersion {
@@ -151,7 +143,7 @@ impl FromStr for Group {
     type Err = UnsupportedSetting;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let is_known = |wanted: &Self| GROUPS.iter().any(|group| Self::of(**group) == *wanted);
+        let is_known = |wanted: &Self| ALL_KX_GROUPS.iter().any(|group| Self::of(*group) == *wanted);
         text.trim().parse().ok().map(Self).filter(is_known).ok_or(UnsupportedSetting::Group)
     }
 }
@@ -193,7 +185,7 @@ mod tests {
     fn a_value_that_weir_lacks_is_refused_with_those_that_it_has() {
         let error = "25".parse::<Group>().unwrap_err().to_string();
         assert!(error.contains("4588 (X25519MLKEM768)") && error.contains("24 (secp384r1)"), "{error}");
-        assert!(["", "4589", "X25519"].iter().all(|text| text.parse::<Group>().is_err()));
+        assert!(["", "256", "X25519"].iter().all(|text| text.parse::<Group>().is_err()));
         assert!(["VersionTLS11", "1.3"].iter().all(|text| text.parse::<MinVersion>().is_err()));
         let lacking = [
             "TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA",
