@@ -158,3 +158,20 @@ fn charge_frames(mut body: PassedBody, connection: Option<ConnectionClient>) -> 
 fn end_on_error(body: ProxyBody) -> ProxyBody {
     ProxyBody::stream(body.into_data_stream().take_while(|data| ready(data.is_ok())))
 }
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::BodyExt;
+
+    use super::*;
+    use crate::flow_control::ClientLimiter;
+
+    #[tokio::test]
+    async fn a_frame_of_a_passed_watch_is_work_but_the_open_watch_is_not() {
+        let connection = ClientLimiter::default().cpu().connect([127, 0, 0, 1].into());
+        let mut body = charge_frames(PassedBody::full("event"), Some(connection.clone()));
+        assert!(!connection.has_new_work());
+        BodyExt::frame(&mut body).await.unwrap().unwrap();
+        assert!(connection.has_new_work() && !connection.has_work());
+    }
+}

@@ -41,7 +41,7 @@ enum Source {
 }
 
 impl PassedBody {
-    pub(super) fn full(bytes: impl Into<Bytes>) -> Self {
+    pub(crate) fn full(bytes: impl Into<Bytes>) -> Self {
         let bytes = bytes.into();
         Self {
             has_ended: false,
@@ -56,7 +56,7 @@ impl PassedBody {
         self.has_ended
     }
 
-    /// Calls `callback` whenever a frame or the end arrives from upstream.
+    /// Calls `callback` whenever a frame or the end is read.
     pub(crate) fn on_frame(&mut self, callback: impl Fn() + Send + Sync + 'static) {
         self.on_frame = Some(FrameCallback(Box::new(callback)));
     }
@@ -95,19 +95,15 @@ impl Body for PassedBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
         let this = self.get_mut();
-        if let Some(frame) = this.buffered.pop_front() {
-            return Poll::Ready(Some(Ok(frame)));
+        let frame = match (this.buffered.pop_front(), &mut this.rest) {
+            (Some(frame), _) => Some(Ok(frame)),
+            (None, Source::Upstream(body)) => ready!(Pin::new(body).poll_frame(context)),
+            (None, Source::Full(bytes)) => bytes.take().map(|bytes| Ok(Frame::data(bytes))),
+        };
+        if let Some(FrameCallback(callback)) = &this.on_frame {
+            callback();
         }
-        match &mut this.rest {
-            Source::Upstream(body) => {
-                let frame = ready!(Pin::new(body).poll_frame(context));
-                if let Some(FrameCallback(callback)) = &this.on_frame {
-                    callback();
-                }
-                Poll::Ready(frame)
-            }
-            Source::Full(bytes) => Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes)))),
-        }
+        Poll::Ready(frame)
     }
 
     fn is_end_stream(&self) -> bool {

@@ -19,7 +19,6 @@ use weir_upstream::{BoxError, RequestBody};
 use self::scripted::{RawClient, ScriptedUpstream, http2_client, start_proxy, text, within, within_a_second};
 use super::{MAX_BUFFERED_BYTES, PassedBody, Passthrough};
 use crate::drain::Drain;
-use crate::pass::Pass;
 
 fn data(text: &str) -> Frame<Bytes> {
     Frame::data(Bytes::copy_from_slice(text.as_bytes()))
@@ -95,23 +94,6 @@ async fn the_trace_context_is_passed_on_also_by_a_read_on_the_clients_behalf() {
         assert!(head.contains(&format!("traceparent: {PARENT}\r\n")), "{head}");
         assert!(head.contains("tracestate: a=1\r\n"), "{head}");
     }
-}
-
-#[tokio::test]
-async fn a_body_reports_a_frame_only_when_it_is_read() {
-    let lifecycle = Lifecycle::new();
-    let response = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nevent\r\n0\r\n\r\n";
-    let (upstream, _heads) = ScriptedUpstream::raw(&lifecycle, response).await;
-    let apiserver = scripted::upstream(&lifecycle, vec![upstream.url.clone()]).await;
-    let passthrough = Passthrough::new(apiserver, lifecycle.clone(), Drain::new());
-    let request = Request::get("http://weir/api/v1/secrets?watch=1").body(super::empty_body()).unwrap();
-    let mut body = within(passthrough.forward(request, Pass::NotMirrored)).await.into_body();
-    let frames = Arc::new(Mutex::new(0));
-    let counted = frames.clone();
-    body.on_frame(move || *counted.lock().unwrap() += 1);
-    assert_eq!(*frames.lock().unwrap(), 0);
-    assert_eq!(within(body.frame()).await.unwrap().unwrap().into_data().unwrap(), "event");
-    assert_eq!(*frames.lock().unwrap(), 1);
 }
 
 #[tokio::test]

@@ -21,7 +21,7 @@ use crate::flow_control::ClientLimiter;
 use crate::hub::fanout::Fanout;
 use crate::shards::Shards;
 use weir_core::Object;
-use weir_core::mirror::JsonForm;
+use weir_core::mirror::{JsonForm, MirrorFacts};
 use weir_reads::rules::MAX_EVENT_DELAY;
 
 const LENGTH: Duration = Duration::from_secs(30);
@@ -289,6 +289,22 @@ async fn a_watch_is_work_for_its_connection_until_it_has_caught_up() {
     fixture.changed(&[103], 100, 110).await;
     body.frame().await.unwrap().unwrap();
     assert!(!connection.has_work(), "during a new event");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_of_tables_stays_work() {
+    let fixture = Fixture::listed().await;
+    let connection = ClientLimiter::default().cpu().connect([127, 0, 0, 1].into());
+    let mut stream = fixture.watch(WatchKind::Changes).await;
+    stream.plan.frames = EventEncoder::for_table(&MirrorFacts {
+        list_kind: "Table".into(),
+        warnings: Vec::new(),
+        has_unknown_list_fields: false,
+        bookmark: BookmarkTemplate::composed(&fixture.spec),
+    });
+    stream.work = Some(connection.begin_work());
+    assert!(stream.next().now_or_never().is_none(), "it has caught up");
+    assert!(connection.has_work());
 }
 
 #[tokio::test(start_paused = true)]

@@ -36,6 +36,11 @@ impl ConnectionClient {
         self.client.lock().has_work()
     }
 
+    /// Whether the current poll is charged to the user although no guard may be left.
+    pub(crate) fn has_new_work(&self) -> bool {
+        self.client.lock().has_new_work
+    }
+
     /// Charges a poll that takes `time`, and returns whether the client is heavy then. Polls take no simulated time.
     fn is_heavy_after(&self, time: Duration, poll: impl FnOnce()) -> bool {
         let (scheduler, had_work) = (self.scheduler().expect("limits"), self.has_work());
