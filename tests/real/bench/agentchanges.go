@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -79,18 +80,18 @@ func (r *agentsRun) followPods(ctx context.Context) error {
 	if err := r.plugin.Fill(ctx, cilium.Shape{Nodes: 1, Identities: 1, Endpoints: churnedServices, Services: churnedServices}); err != nil {
 		return err
 	}
+	// A first round starts the apiserver's caches.
+	_, errFirst := r.pods.run(ctx, changeInterval, func(written int) bool { return written < 8 })
+	writeCores, err := r.writeCores(ctx, changeInterval)
+	if err := errors.Join(errFirst, err); err != nil {
+		return err
+	}
 	for _, side := range r.sides {
 		if side.setup.IsManaged {
 			continue
 		}
-		// A first round starts the apiserver's caches.
-		_, errFirst := r.pods.run(ctx, changeInterval, func(written int) bool { return written < 8 })
-		writeCores, err := r.writeCores(ctx, changeInterval)
-		if err := errors.Join(errFirst, err); err != nil {
-			return err
-		}
 		var eventBytes int
-		err = r.onSide(ctx, side, len(r.tokens), func(ctx context.Context) (err error) {
+		err := r.onSide(ctx, side, len(r.tokens), func(ctx context.Context) (err error) {
 			eventBytes, err = r.deliverChanges(ctx, side, writeCores)
 			return err
 		})
@@ -157,11 +158,11 @@ func (r *agentsRun) startFollowers(ctx context.Context) (*standIns, error) {
 		return nil, err
 	}
 	// The start has made the fleet heavy, and has left garbage.
-	return fleet, sleep(ctx, 3*time.Second)
+	return fleet, sleep(ctx, settleTime)
 }
 
 // checkFleetIsLight keeps another client active, without which weir would limit nobody. It fails the benchmark if weir takes the agents
-// for a heavy client after that time.
+// for a heavy client in the middle of that time.
 func (r *agentsRun) checkFleetIsLight(ctx context.Context, length time.Duration) error {
 	const (
 		interval = time.Second / 2
@@ -169,22 +170,27 @@ func (r *agentsRun) checkFleetIsLight(ctx context.Context, length time.Duration)
 		connections = 8
 		list        = "/api/v1/services?resourceVersion=0&fieldSelector=metadata.name%3Dkubernetes"
 	)
-	err := inParallel(connections, connections, func(node int) error {
-		other := client.New(r.cluster.AgentEndpoint(node), cluster.AdminToken, "other/1").WithAccept(client.Protobuf)
-		defer other.Close()
-		for range length / interval {
-			_, err := other.Send(ctx, client.Request{Path: list})
-			if err := errors.Join(err, sleep(ctx, interval)); err != nil {
-				return err
+	var others errgroup.Group
+	end := time.Now().Add(length)
+	for node := range connections {
+		others.Go(func() error {
+			other := client.New(r.cluster.AgentEndpoint(node), cluster.AdminToken, "other/1").WithAccept(client.Protobuf)
+			defer other.Close()
+			for time.Now().Before(end) {
+				_, err := other.Write(ctx, http.MethodGet, list, nil)
+				if err := errors.Join(err, sleep(ctx, interval)); err != nil {
+					return err
+				}
 			}
-		}
-		return nil
-	})
+			return nil
+		})
+	}
+	errSleep := sleep(ctx, length/2)
 	heavy, errMetric := r.cluster.WeirMetric(ctx, "weir_client_connections_heavy")
 	if heavy > 0 {
 		r.faults = append(r.faults, fmt.Errorf("%.0f connections were heavy while they only received events", heavy))
 	}
-	return errors.Join(err, errMetric)
+	return errors.Join(errSleep, errMetric, others.Wait())
 }
 
 // judgeChanges compares the last row with the direct one, and with weir-floor.

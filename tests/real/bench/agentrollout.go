@@ -68,6 +68,9 @@ func (r *agentsRun) startCaches(ctx context.Context) error {
 
 // measureWithWrites lets pods come and go for as long as the load runs.
 func (r *agentsRun) measureWithWrites(ctx context.Context, load func() error) (*kubemark.Measurement, error) {
+	if err := sleep(ctx, settleTime); err != nil {
+		return nil, err
+	}
 	return r.cluster.Measure(func() error {
 		var isOver atomic.Bool
 		var writer errgroup.Group
@@ -97,6 +100,11 @@ func (r *agentsRun) restartStandIns(ctx context.Context, side clusterSide, recor
 			waits = append(waits, time.Since(due))
 		})
 	})
+	for resource, count := range map[string]int{endpointsResource: agentsShape.Endpoints, slicesResource: agentsShape.Services} {
+		if fewest := fleet.fewestObjects(resource); err == nil && fewest < scale(r.settings, count) {
+			err = fmt.Errorf("an agent has started with only %d %s", fewest, resource)
+		}
+	}
 	if err := errors.Join(err, fleet.err()); err != nil {
 		return err
 	}

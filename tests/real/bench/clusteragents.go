@@ -25,6 +25,9 @@ const (
 	// maxCostRatio is how far a stand-in's cost at the apiserver may be from a real agent's, in either direction.
 	maxCostRatio = 1.5
 
+	// settleTime keeps the start or the end of a fleet out of the next measurement.
+	settleTime = 3 * time.Second
+
 	// mirrorSource stands for every response from a mirror.
 	mirrorSource = "mirror"
 )

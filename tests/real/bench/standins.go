@@ -41,11 +41,13 @@ type standIns struct {
 	sources map[string]map[string]int
 	// arrivals has, by resource, the times of each recording watch's events.
 	arrivals map[string][]*[]time.Time
-	failure  error
+	// objects has, by resource, the size of each list and streaming list.
+	objects map[string][]int
+	failure error
 }
 
 func newStandIns() *standIns {
-	return &standIns{sources: map[string]map[string]int{}, arrivals: map[string][]*[]time.Time{}}
+	return &standIns{sources: map[string]map[string]int{}, arrivals: map[string][]*[]time.Time{}, objects: map[string][]int{}}
 }
 
 // start returns once a stand-in has all responses and initial events.
@@ -97,37 +99,60 @@ func (s *standIns) sendInTurn(ctx context.Context, c *client.Client, node int, c
 		if request.IsWatch() {
 			return s.watch(ctx, node, request, response)
 		}
-		if len(chain) > 1 {
+		body, err := readAll(response)
+		if err == nil && len(chain) > 1 {
 			s.countSource(request.Resource(), response.Header)
+			revision, err = s.countList(request.Resource(), body, isProtobuf(response))
 		}
-		if revision, err = readRevision(response, len(chain) > 1); err != nil {
+		if err != nil {
 			return fmt.Errorf("%s: %w", request.Path, err)
 		}
 	}
 	return nil
 }
 
-// readRevision reads a response to its end, and returns the resourceVersion of a list.
-func readRevision(response *http.Response, isList bool) (string, error) {
+func readAll(response *http.Response) ([]byte, error) {
 	defer response.Body.Close()
 	reader, err := decoded(response, nil)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
-	body, err := io.ReadAll(reader)
-	if err != nil || !isList {
-		return "", err
-	}
-	if isProtobuf(response) {
+	return io.ReadAll(reader)
+}
+
+// countList counts the objects of a list, and returns its resourceVersion.
+func (s *standIns) countList(resource string, body []byte, isProtobuf bool) (string, error) {
+	if isProtobuf {
 		list, err := client.ParseProtobufList(body)
 		if err != nil {
 			return "", err
 		}
+		s.countObjects(resource, len(list.Items))
 		return list.ResourceVersion, nil
 	}
-	var list struct{ Metadata metav1.ListMeta }
-	err = json.Unmarshal(body, &list)
+	var list struct {
+		Metadata metav1.ListMeta
+		Items    []struct{}
+	}
+	err := json.Unmarshal(body, &list)
+	s.countObjects(resource, len(list.Items))
 	return list.Metadata.ResourceVersion, err
+}
+
+func (s *standIns) countObjects(resource string, count int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.objects[resource] = append(s.objects[resource], count)
+}
+
+// fewestObjects returns the size of the smallest list of a resource, or 0 without any.
+func (s *standIns) fewestObjects(resource string) int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.objects[resource]) == 0 {
+		return 0
+	}
+	return slices.Min(s.objects[resource])
 }
 
 // watch returns after the initial events, and follows the others in the background.
@@ -141,7 +166,7 @@ func (s *standIns) watch(ctx context.Context, node int, request cilium.Request, 
 		}
 	})
 	if err == nil && strings.Contains(request.Path, "sendInitialEvents=true") {
-		err = skipInitialEvents(events)
+		err = s.countInitialEvents(resource, events)
 	}
 	if err != nil {
 		response.Body.Close()
@@ -282,9 +307,10 @@ func isBookmark(event []byte) bool {
 	return bytes.Contains(event[:min(len(event), len(`{"type":"BOOKMARK"`))], []byte("BOOKMARK"))
 }
 
-func skipInitialEvents(events *bufio.Scanner) error {
-	for events.Scan() {
+func (s *standIns) countInitialEvents(resource string, events *bufio.Scanner) error {
+	for count := 0; events.Scan(); count++ {
 		if isBookmark(events.Bytes()) && bytes.Contains(events.Bytes(), []byte(metav1.InitialEventsAnnotationKey)) {
+			s.countObjects(resource, count)
 			return nil
 		}
 	}
