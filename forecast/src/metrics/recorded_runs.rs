@@ -1,4 +1,4 @@
-//! Tests of the verdict against the measured runs of docs/performance.md, with the weights that users get.
+//! Tests of the verdict against measured runs of the benchmarks in docs/performance.md, with the weights that users get.
 //!
 //! The runs' scrapes are not kept. Each is rebuilt from its row's CPU time and requests, and from the description of
 //! its load.
