@@ -61,9 +61,17 @@ current_port() {
 suffix() { [[ $1 == "${ports[0]}" ]] || echo -2; }
 directory() { echo "$etc/weir-forwarder$(suffix "$1")"; }
 manifest() { echo "$etc/manifests/weir-forwarder$(suffix "$1").yaml"; }
-is_open() { (: <> "/dev/tcp/$host/$1") 2> /dev/null; }
 is_closed() { ! is_open "$1"; }
 remove_forwarder() { rm -rf "$(manifest "$1")" "$(directory "$1")"; }
+
+# Whether a program listens at the host's address or at all addresses. It asks the kernel, since Flatcar's bash cannot connect.
+is_open() {
+  local a b c d little_endian big_endian listening=0A
+  IFS=. read -r a b c d <<< "$host"
+  printf -v little_endian %02X "$d" "$c" "$b" "$a"
+  printf -v big_endian %02X "$a" "$b" "$c" "$d"
+  grep -Eqs ": ($little_endian|$big_endian|0+):$(printf %04X "$1") 0+:0000 $listening " /proc/net/tcp /proc/net/tcp6
+}
 
 # pod PORT WEIR
 pod() {

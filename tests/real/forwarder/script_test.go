@@ -51,7 +51,7 @@ func newMachine(t *testing.T) *machine {
 	return m
 }
 
-// bash runs a script from stdin, as `ssh NODE bash -s` does, with the node's directory and address.
+// bash runs a script from stdin, as `ssh NODE bash -s` does, with the node's directory and address. As on Flatcar, there is no /dev/tcp.
 func (m *machine) bash(t *testing.T, script, argument string, variables ...string) (string, error) {
 	t.Helper()
 	bin, err := programs()
@@ -60,7 +60,7 @@ func (m *machine) bash(t *testing.T, script, argument string, variables ...strin
 	check(t, err)
 	command := exec.Command("bash", "-s", argument)
 	command.Stdin = strings.NewReader(strings.NewReplacer("/etc/kubernetes", m.etc(""), "host=127.0.0.1", "host="+m.host,
-		"127.0.0.1:7444", m.host+":7444", scriptLimits, m.limits).Replace(script))
+		"127.0.0.1:7444", m.host+":7444", scriptLimits, m.limits, "/dev/tcp/", "/no/tcp/").Replace(script))
 	command.Dir = checkout
 	command.Env = append(variables, "PATH="+bin+":"+os.Getenv("PATH"), "HOME="+m.dir, "BASH_ENV="+m.dir+"/hooks", "NODE_HOST="+m.host)
 	out, err := command.CombinedOutput()
