@@ -207,6 +207,11 @@ restore() {
 
 move() {
   locate_kubelet
+  # kubeadm upgrades a node's apiserver before its kubelet. Through weir, that kubelet could meet an older apiserver.
+  if [[ -e $etc/manifests/kube-apiserver.yaml ]]; then
+    say "unchanged: the kubelet of a control plane node belongs at its own apiserver${current:+. This one uses weir, so run \`back\` here}"
+    return
+  fi
   read_apiserver
   if [[ $current ]]; then
     write_kubeconfig "$current"

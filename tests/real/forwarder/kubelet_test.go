@@ -30,6 +30,8 @@ import (
 const (
 	leasePath    = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/node1"
 	kubeletToken = "of-the-kubelet"
+	// apiserverManifest marks a control plane node. The stand-in kubelet does not run it.
+	apiserverManifest = "manifests/kube-apiserver.yaml"
 	// publicName is the name by which the kubelet knows the apiserver.
 	publicName = "api.weir.test"
 )
@@ -176,7 +178,7 @@ func (k *kubelet) runStaticPods(t *testing.T) {
 		if t.Context().Err() == nil && !k.isStopped.Load() {
 			paths, _ := filepath.Glob(k.etc("manifests/[^.]*"))
 			for _, path := range paths {
-				if manifest, err := os.ReadFile(path); err == nil {
+				if manifest, err := os.ReadFile(path); err == nil && path != k.etc(apiserverManifest) {
 					wanted[string(manifest)] = true
 				}
 			}

@@ -276,6 +276,23 @@ func TestScriptCompletesAnInterruptedRun(t *testing.T) {
 	}
 }
 
+func TestScriptLeavesAControlPlaneNodeOutAndMovesItBack(t *testing.T) {
+	m := newMachine(t)
+	m.succeed(t, "move", "moved")
+	check(t, os.WriteFile(m.etc(apiserverManifest), nil, 0o600))
+	moved := m.files(t)
+	m.original[apiserverManifest] = moved[apiserverManifest]
+
+	m.weir = serveLease(t, m.lease, true)
+	if out, err := m.bash(t, m.script(t), "move"); err != nil || !strings.Contains(out, "so run `back` here") {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	m.assertFiles(t, moved)
+	m.moveBack(t)
+	m.succeed(t, "move", "unchanged")
+	m.assertFiles(t, m.original)
+}
+
 func TestScriptDoesNotRestoreTheKubeconfigOfAnEarlierCluster(t *testing.T) {
 	m := newMachine(t)
 	// `kubeadm reset` leaves this file.

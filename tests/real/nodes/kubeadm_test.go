@@ -15,7 +15,10 @@ import (
 	"weir.dev/tests/real/internal/manual"
 )
 
-const kubeadmGuide = "docs/guides/kubeadm.md"
+const (
+	kubeadmGuide        = "docs/guides/kubeadm.md"
+	controlPlaneLeftOut = "node1: unchanged: the kubelet of a control plane node"
+)
 
 // kubeadmRun is a cluster whose steps build on each other.
 type kubeadmRun struct {
@@ -109,8 +112,8 @@ func (r *kubeadmRun) testMove(t *testing.T) {
 	r.follow(t, "> weir-node.sh")
 	assertContains(t, r.follow(t, `ssh "$NODE"`), "node2: moved: the kubelet uses weir")
 	r.assertAtWeir(t, 2, 1)
-	assertContains(t, r.follow(t, "exit 255"), "node1: moved: ", "node2: unchanged: ")
-	r.assertAtWeir(t, 2, 2)
+	assertContains(t, r.follow(t, "exit 255"), controlPlaneLeftOut, "node2: unchanged: ")
+	r.assertAtWeir(t, 2, 1)
 }
 
 func (r *kubeadmRun) testJoin(t *testing.T) {
@@ -118,7 +121,7 @@ func (r *kubeadmRun) testJoin(t *testing.T) {
 	r.joined++
 	// As in postKubeadmCommands, the node is not ready yet.
 	assertContains(t, sh(t, "NODE=node3\n"+r.block(t, `ssh "$NODE"`)), "node3: moved: ")
-	r.assertAtWeir(t, 3, 3)
+	r.assertAtWeir(t, 3, 2)
 }
 
 func (r *kubeadmRun) testUpgrade(t *testing.T) {
@@ -131,12 +134,12 @@ func (r *kubeadmRun) testUpgrade(t *testing.T) {
 	}
 	assertContains(t, sh(t, inKubeSystem+"get pod kube-apiserver-node1 --output 'jsonpath={.spec.containers[0].image}'"), newVersion)
 	sh(t, inKubeSystem+"rollout status daemonset/kube-proxy")
-	r.assertAtWeir(t, 0, 3)
+	r.assertAtWeir(t, 0, 2)
 
 	r.copyCertificate(t)
 	r.follow(t, "OnDelete")
 	r.follow(t, `"RollingUpdate"`)
-	r.assertAtWeir(t, 3, 3)
+	r.assertAtWeir(t, 3, 2)
 }
 
 func (r *kubeadmRun) testRenew(t *testing.T) {
@@ -151,7 +154,7 @@ func (r *kubeadmRun) testRenew(t *testing.T) {
 			return errorUnless(strings.Contains(metrics, fmt.Sprintf(`"front-proxy"} %d`, expiry.Unix())), "it has another: %v", err)
 		})
 	}
-	r.assertAtWeir(t, 3, 3)
+	r.assertAtWeir(t, 3, 2)
 }
 
 func (r *kubeadmRun) testRestart(t *testing.T) {
@@ -160,15 +163,15 @@ func (r *kubeadmRun) testRestart(t *testing.T) {
 		_, err := shell.Run("kubectl get --raw /readyz")
 		return err
 	})
-	r.assertAtWeir(t, 3, 3)
+	r.assertAtWeir(t, 3, 2)
 }
 
 // testUpdate announces a second CA, which changes every kubelet's forwarder.
 func (r *kubeadmRun) testUpdate(t *testing.T) {
 	sh(t, "helm upgrade weir deploy/chart --namespace weir --reset-then-reuse-values --set 'certificates.servingCAs={weir-serving-ca,weir-serving-ca-2}'")
 	r.follow(t, "> weir-node.sh")
-	assertContains(t, r.follow(t, "exit 255"), "node1: moved: ", "node2: moved: ", "node3: moved: ")
-	r.assertAtWeir(t, 3, 3)
+	assertContains(t, r.follow(t, "exit 255"), controlPlaneLeftOut, "node2: moved: ", "node3: moved: ")
+	r.assertAtWeir(t, 3, 2)
 }
 
 func (r *kubeadmRun) testBack(t *testing.T) {
@@ -176,7 +179,7 @@ func (r *kubeadmRun) testBack(t *testing.T) {
 	await(t, "the end of weir", func() error { return errorUnless(len(podsOf(t, "weir")) == 0, "pods remain") })
 	r.assertNodesWork(t)
 
-	assertContains(t, r.follow(t, "-s back"), "node1: moved back: ", "node2: moved back: ", "node3: moved back: ")
+	assertContains(t, r.follow(t, "-s back"), "node1: unchanged: ", "node2: moved back: ", "node3: moved back: ")
 	r.follow(t, "projected: null")
 	follow(t, installGuide, "helm uninstall")
 	follow(t, kubeProxyGuide, "delete daemonset")
@@ -198,7 +201,7 @@ func (r *kubeadmRun) assertAtWeir(t *testing.T, kubeProxies, kubelets int) {
 	})
 	switch {
 	case kubeProxies == 0 && kubelets > 0:
-		r.awaitDoctor(t, fmt.Sprintf("‼ 0 of %d nodes read from weir", r.joined), "only the kubelet does on node1, node2, node3")
+		r.awaitDoctor(t, fmt.Sprintf("‼ 0 of %d nodes read from weir", r.joined), "only the kubelet does on node2, node3")
 	case kubeProxies == 0:
 		r.awaitDoctor(t, fmt.Sprintf("‼ 0 of %d nodes read from weir\n    these do not: node1, node2\n", r.joined))
 	case kubelets == 0:
