@@ -73,6 +73,9 @@ is_open() {
   grep -Eqs ": ($little_endian|$big_endian|0+):$(printf %04X "$1") 0+:0000 $listening " /proc/net/tcp /proc/net/tcp6
 }
 
+# forwarder_request cpu|memory
+forwarder_request() { sed -n "s/^ *$1: //p" <<< "$forwarder_pod"; }
+
 # pod PORT WEIR
 pod() {
   sed -e "s|WEIR_ADDRESS|$2|; s|APISERVER_ADDRESS|$apiserver|; s|image: .*|image: \"$image\"|; s|$host:${ports[0]}|$host:$1|" \
@@ -153,13 +156,51 @@ has_renewed_lease() {
 
 # The steps.
 
+# Prints the first resource of which the node has too little left for a forwarder, from `kubectl describe node` on stdin.
+# No other output of kubectl adds requests up as a kubelet does, with init containers, sidecars and overhead.
+scarce_resource() {
+  awk -v cpu="$(forwarder_request cpu)" -v memory="$(forwarder_request memory)" '
+    # A whole number, so that a forwarder that just fits is not lost to rounding.
+    function thousandths(quantity,  prefix) {
+      if (quantity ~ /m$/) return quantity + 0
+      prefix = match(quantity, /[kKMGTP]i?$/) ? index("KMGTP", toupper(substr(quantity, RSTART, 1))) : 0
+      return quantity * 1000 * (quantity ~ /i$/ ? 1024 : 1000) ^ prefix
+    }
+    /^[^ ]/ { section = $0 }
+    section ~ /^Allocatable:/ { allocatable[$1] = $2 }
+    section ~ /^Allocated resources:/ { requested[$1] = $2 }
+    /^Non-terminated Pods:/ { requested["pods"] = substr($3, 2) }
+    END {
+      needed["pods"] = 1; needed["cpu"] = cpu; needed["memory"] = memory
+      for (name in needed) {
+        if (requested[name] == "" || allocatable[name ":"] == "") exit 1
+        if (thousandths(requested[name]) + thousandths(needed[name]) > thousandths(allocatable[name ":"])) {
+          print name ": " requested[name] " of " allocatable[name ":"] " taken, " needed[name] " needed"
+          exit
+        }
+      }
+    }'
+}
+
+# A kubelet makes room for a static pod by evicting others, whatever their disruption budgets say.
+check_room() {
+  await "$read_limit" read_own_lease --kubeconfig "$direct" ||
+    fail "the kubelet's credentials do not work even without a forwarder: $(last_error)"
+  request --kubeconfig "$direct" describe node "$node" --show-events=false ||
+    fail "cannot tell whether this node has room for a forwarder: $(last_error)"
+  local scarce
+  scarce=$(scarce_resource <<< "$response") ||
+    fail "cannot tell whether this node has room for a forwarder: \`kubectl describe node\` does not show its pods and resources"
+  [[ -z $scarce ]] || fail "this node has no room for a new forwarder ($scarce), so the kubelet would evict a pod." \
+    "Cordon the node, move a pod away, and try again."
+}
+
 # A forwarder whose weir does not exist takes the whole way that it would take in an outage of weir.
 try_fallback() {
   start_forwarder "$1" unix@/no-weir
-  await "$read_limit" read_own_lease && return
+  await "$read_limit" read_lease && return
   local error
   error=$(last_error)
-  read_own_lease --kubeconfig "$direct" || fail "the kubelet's credentials do not work even without a forwarder: $(last_error)"
   read_lease --server "https://$apiserver" --tls-server-name "$server_name" ||
     fail "the fallback cannot work, because $apiserver does not serve the name $server_name." \
       "A gateway may route by name, or the certificate may lack this name: $(last_error)"
@@ -225,6 +266,7 @@ move() {
 
   trial=$port
   write_kubeconfig "$port"
+  check_room
   try_fallback "$port"
   try_weir "$port"
 
@@ -274,7 +316,7 @@ main() {
   [[ -e $conf ]] || fail "there is no $conf. Run this on a node that has joined its cluster."
   [[ -w $conf ]] || fail "cannot write $conf. Run this as root."
   local program
-  for program in kubectl systemctl flock; do
+  for program in kubectl systemctl flock awk; do
     command -v "$program" > /dev/null || fail "$program is not on PATH"
   done
   exec 9< "$etc"

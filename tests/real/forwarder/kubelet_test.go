@@ -48,12 +48,14 @@ type leaseServer struct {
 	refusedName atomic.Value
 	// failingMethod is the method that gets 503.
 	failingMethod atomic.Value
+	load          atomic.Pointer[load]
 }
 
 func serveLease(t *testing.T, l *lease, isWeir bool) *leaseServer {
 	t.Helper()
 	internal, public := newIdentity(t, apiserverName), newIdentity(t, publicName)
 	s := &leaseServer{chain: append(internal.chain, public.chain...)}
+	s.load.Store(&lightLoad)
 	listener, err := tls.Listen("tcp", "127.0.0.1:0", &tls.Config{GetCertificate: func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 		switch hello.ServerName {
 		case s.refusedName.Load():
@@ -80,7 +82,7 @@ func serveLease(t *testing.T, l *lease, isWeir bool) *leaseServer {
 		case strings.HasSuffix(r.URL.Path, "/selfsubjectreviews"):
 			fmt.Fprint(w, `{"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview", "status": {"userInfo": {"username": "system:node:node1"}}}`)
 		case r.URL.Path != leasePath:
-			w.WriteHeader(http.StatusNotFound)
+			s.load.Load().respond(w, r)
 		case r.Method == http.MethodPut:
 			l.renewals.Add(1)
 		default:
@@ -98,7 +100,8 @@ type kubelet struct {
 	// host stands for 127.0.0.1, so that the forwarders' fixed ports are free.
 	host string
 	// isStopped keeps it from starting static pods.
-	isStopped atomic.Bool
+	isStopped      atomic.Bool
+	hasStartedAPod atomic.Bool
 }
 
 var hosts atomic.Int32
@@ -204,6 +207,7 @@ func (k *kubelet) runStaticPods(t *testing.T) {
 				return
 			}
 			running[manifest] = process
+			k.hasStartedAPod.Store(true)
 		}
 		wait.Sleep(t.Context(), 50*time.Millisecond)
 	}
