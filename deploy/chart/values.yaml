@@ -191,6 +191,8 @@ pods:
   ipFamily: ""
   # Sets the user, the group and fsGroup to 65532. Turn it off where the platform assigns a user and fsGroup, as OpenShift does.
   fixedUser: true
+  # Lets a drain evict one pod of a workload at a time. Turn it off if only one node can run the pods, or its drain never ends.
+  disruptionBudget: true
   labels: {}
   annotations: {}
   # In a cluster with several architectures, add the image's, such as kubernetes.io/arch: amd64.

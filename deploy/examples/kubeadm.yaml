@@ -27,6 +27,8 @@ pods:
     node-role.kubernetes.io/control-plane: ""
   tolerations:
     - {key: node-role.kubernetes.io/control-plane, operator: Exists, effect: NoSchedule}
+  # With one control plane node, a budget would block its drain. The nodes fall back to the apiserver while weir has no pod.
+  disruptionBudget: false
 
 # Kubelets read protobuf. The forwarder adds what kube-proxy reads.
 # Before you add secrets:protobuf, read "Mirrored Secrets" in docs/design/security.md, and choose audit.sink.

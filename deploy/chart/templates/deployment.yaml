@@ -76,10 +76,12 @@ spec:
       {{- $selector | nindent 6 }}
   template:
     {{- include "weir.pod" (dict "root" . "component" $component "selector" $selector "args" $args "secrets" $secrets "auditSink" $audit.sink) | nindent 4 }}
+{{- if .Values.pods.disruptionBudget }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 {{ $metadata }}
 {{ include "weir.budget" $selector }}
+{{- end }}
 {{- end }}
 {{- end }}

@@ -33,9 +33,11 @@ spec:
       {{- $selector | nindent 6 }}
   template:
     {{- include "weir.pod" (dict "root" $ "component" "shard" "selector" $selector "args" $args "secrets" $secrets) | nindent 4 }}
+{{- if $.Values.pods.disruptionBudget }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 {{ $metadata }}
 {{ include "weir.budget" $selector }}
+{{- end }}
 {{- end }}

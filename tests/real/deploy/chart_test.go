@@ -138,6 +138,15 @@ func TestTheExampleValuesRender(t *testing.T) {
 	}
 }
 
+func TestTheKubeadmExampleBlocksNoDrain(t *testing.T) {
+	for _, topology := range []string{"single", "sharded"} {
+		m := render(t, namespace, "--values", inCheckout(t, "deploy/examples/kubeadm.yaml"), "--set=forwarder.enabled=false,topology="+topology)
+		if strings.Contains(m.text, "kind: PodDisruptionBudget") {
+			t.Errorf("the topology %s has a disruption budget", topology)
+		}
+	}
+}
+
 func TestAGroupOfCustomResourcesIsGranted(t *testing.T) {
 	m := render(t, namespace, "--set=onDemand.extraResources={*.cilium.io,*.gateway.networking.k8s.io}")
 	var whole []string

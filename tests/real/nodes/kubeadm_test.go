@@ -42,6 +42,7 @@ func TestKubeadm(t *testing.T) {
 		{"install", r.testInstall},
 		{"move", r.testMove},
 		{"join", r.testJoin},
+		{"drain", r.testDrain},
 		{"upgrade", r.testUpgrade},
 		{"renew", r.testRenew},
 		{"restart", r.testRestart},
@@ -124,6 +125,14 @@ func (r *kubeadmRun) testJoin(t *testing.T) {
 	r.assertAtWeir(t, 3, 2)
 }
 
+// testDrain empties the only node that can run weir.
+func (r *kubeadmRun) testDrain(t *testing.T) {
+	sh(t, "kubectl drain node1 --ignore-daemonsets --delete-emptydir-data --timeout 4m")
+	r.assertNodesWork(t)
+	sh(t, "kubectl uncordon node1 && kubectl --namespace weir rollout status deployment/weir")
+	r.assertAtWeir(t, 3, 2)
+}
+
 func (r *kubeadmRun) testUpgrade(t *testing.T) {
 	asRoot(t, r.machines[0], "kubeadm upgrade apply "+newVersion+" --yes --force --ignore-preflight-errors all")
 	for n, node := range r.machines {
@@ -183,6 +192,7 @@ func (r *kubeadmRun) testBack(t *testing.T) {
 	r.follow(t, "projected: null")
 	follow(t, installGuide, "helm uninstall")
 	follow(t, kubeProxyGuide, "delete daemonset")
+	r.follow(t, "delete secret")
 	await(t, "the end of the forwarders", func() error {
 		pods := sh(t, inKubeSystem+"get pods --output name")
 		return errorUnless(!strings.Contains(pods, "forwarder"), "the pods are\n%s", pods)
