@@ -153,6 +153,8 @@ var longPlans = []plan{
 	{name: "airflow", dir: "airflow", waits: true, needs: []*tool{airflow}, needsWeir: true},
 	// It has no seconds, so that CI does not select it: Cilium's agent is a long build.
 	{name: "cilium", dir: "cilium", waits: true, needs: []*tool{cilium, haproxy, git}, needsWeir: true},
+	// It has no seconds, so that CI does not select it: its packages change from day to day.
+	{name: "forwarder-chart-haproxy", dir: "forwarder", waits: true, threads: "8", env: []string{"WEIR_HAPROXY=chart"}, needs: []*tool{chartHAProxy}},
 	{name: "controllers", dir: "controllers", seconds: 254, programs: []string{manager}},
 	{name: "sharding", dir: "sharding", seconds: 448, skip: moduleTests, needs: []*tool{git}, needsWeir: true},
 	{name: "sharding-module", dir: "sharding", only: moduleTests, needs: []*tool{git}, needsWeir: true},

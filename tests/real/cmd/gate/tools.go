@@ -80,6 +80,10 @@ var (
 	newestAPIServer = &tool{name: "the newest kube-apiserver", pinned: []string{"tests/real/install-newest.sh"}}
 	cilium          = &tool{name: "Cilium's agent", pinned: []string{"tests/real/install-cilium.sh"}}
 
+	chartHAProxy = &tool{
+		name: "the chart's HAProxy", probe: "command -v apt-get && test -e /usr/share/keyrings/debian-archive-keyring.gpg",
+		hint: "run on Debian", pinned: []string{"tests/real/install-haproxy.sh"},
+	}
 	realNodes = &tool{
 		name: "a cluster with real nodes",
 		probe: `[ -n "$WEIR_CLUSTER" ] || { [ "$(id -u)" = 0 ] && unshare --user true &&
