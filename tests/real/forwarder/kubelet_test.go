@@ -114,7 +114,7 @@ func startKubelet(t *testing.T, apiserver *leaseServer) *kubelet {
 	pid := os.Getpid()
 	k := &kubelet{dir: t.TempDir(), host: fmt.Sprintf("127.%d.%d.%d", 1+pid/256%250, pid%256, 1+hosts.Add(1)%250)}
 	conf := fmt.Appendf(nil, `{apiVersion: v1, kind: Config, current-context: c, contexts: [{name: c, context: {cluster: own, user: u}}],
-  clusters: [{name: own, cluster: {server: "https://%s", tls-server-name: %s, certificate-authority: %s}}], users: [{name: u, user: {token: %s}}]}
+  clusters: [{name: own, cluster: {server: "https://%s", tls-server-name: %s, certificate-authority: %q}}], users: [{name: u, user: {token: %s}}]}
 `, apiserver.address, publicName, k.etc("ca.crt"), kubeletToken)
 	check(t, os.Mkdir(k.etc(""), 0o700))
 	check(t, os.WriteFile(k.etc("ca.crt"), apiserver.chain, 0o600))
