@@ -20,7 +20,7 @@ localAuthorization.trustAuthorizationConfig, which are unset by default.
   "proxy" "replicas cpu memory drainSeconds extraArgs"
   "localReplicas" "memory"
   "shard" "count replicas cpu memory extraArgs"
-  "pods" "ipFamily fixedUser disruptionBudget labels annotations nodeSelector tolerations affinity extraEnv extraVolumes extraVolumeMounts"
+  "pods" "ipFamily fixedUser labels annotations nodeSelector tolerations affinity extraEnv extraVolumes extraVolumeMounts"
   "service" "type port containerPort preferSameZone clusterIP nodePort annotations"
   "certificates" "source servingSecret extraDNSNames extraIPs issuerRef servingCAs renderOnce nameConstraints"
   "clientCertificates" "secretName"

@@ -43,6 +43,11 @@ outlasts a render, since a routed pod keeps its copy for life.
 {{- if and (include "weir.routes" .) .Values.routing.webhook }}true{{ end }}
 {{- end }}
 
+{{/* Only `false` turns them off, so that values without the key keep them. */}}
+{{- define "weir.hasBudgets" -}}
+{{- if ne (toString .Values.pods.disruptionBudget) "false" }}true{{ end }}
+{{- end }}
+
 {{/* Helm reads a tag of digits as a number, which it would print with an exponent. */}}
 {{- define "weir.imageTag" -}}
 {{- $tag := .Values.image.tag }}

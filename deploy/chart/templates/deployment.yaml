@@ -76,7 +76,7 @@ spec:
       {{- $selector | nindent 6 }}
   template:
     {{- include "weir.pod" (dict "root" . "component" $component "selector" $selector "args" $args "secrets" $secrets "auditSink" $audit.sink) | nindent 4 }}
-{{- if .Values.pods.disruptionBudget }}
+{{- if include "weir.hasBudgets" . }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

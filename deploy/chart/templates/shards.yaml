@@ -33,7 +33,7 @@ spec:
       {{- $selector | nindent 6 }}
   template:
     {{- include "weir.pod" (dict "root" $ "component" "shard" "selector" $selector "args" $args "secrets" $secrets) | nindent 4 }}
-{{- if $.Values.pods.disruptionBudget }}
+{{- if include "weir.hasBudgets" $ }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

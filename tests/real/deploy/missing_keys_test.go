@@ -22,7 +22,8 @@ const (
 var (
 	// optionalKeys are set for one upgrade and then removed, or mean their default when absent.
 	optionalKeys = []string{"transition", "transition.keepTopology", "transition.keepShardCount", "routing.allowLockoutInRevision", "defaultAudit", "onDemand.events",
-		"audit", "audit.sink", "audit.webhookSecret", "localAuthorization.trustAuthorizationConfig"}
+		"audit", "audit.sink", "audit.webhookSecret", "localAuthorization.trustAuthorizationConfig", "pods.disruptionBudget",
+		"tls", "tls.minVersion", "tls.cipherSuites", "tls.curvePreferences", "tls.upstreamCurvePreferences"}
 	// labelKeys hold labels, whose defaults a user removes with null.
 	labelKeys = []string{"pods.nodeSelector", "monitoring.dashboard.labels"}
 )
