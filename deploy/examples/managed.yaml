@@ -11,6 +11,10 @@ serve:
   replicas: 3
   memory: 4Gi
 
+routing:
+  # Unlike `auto`, this fails where routing cannot work, as under `helm template`. For that, see gitops.yaml.
+  enabled: true
+
 # Most informers begin with a list, which a mirror serves only if it has loaded. Name the encoding that your clients ask for.
 preload:
   - pods:protobuf

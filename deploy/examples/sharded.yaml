@@ -7,6 +7,10 @@ image:
   repository: registry.example.com/weir
   tag: local
 
+routing:
+  # Unlike `auto`, this fails where routing cannot work, as under `helm template`. For that, see gitops.yaml.
+  enabled: true
+
 shard:
   # Each shard holds a quarter of every mirror. A later change of the count takes two upgrades.
   count: 4

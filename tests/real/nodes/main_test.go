@@ -1,7 +1,7 @@
 // Package nodes tests the chart and routed pods on a cluster with real kubelets, kube-proxy and DNS.
 //
 // It starts a cluster of its own, unless WEIR_CLUSTER=kubeconfig tells it to use the one in KUBECONFIG. With
-// WEIR_CLUSTER=kubeadm it starts only machines, on which TestKubeadm sets a cluster up.
+// WEIR_CLUSTER=kubeadm it starts only machines, on which TestKubeadm or TestGitOps sets a cluster up.
 package nodes
 
 import (

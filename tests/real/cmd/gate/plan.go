@@ -67,6 +67,7 @@ const (
 	wholeFleetTest  = "^TestFleet$"
 	scriptTests     = "^TestScript"
 	kubeadmTest     = "^TestKubeadm$"
+	gitOpsTest      = "^TestGitOps$"
 )
 
 // The needs of a whole cluster.
@@ -163,8 +164,9 @@ var longPlans = []plan{
 	{name: "inputs", dir: "inputs", seconds: 69, needsWeir: true},
 	{name: "cluster", dir: "internal/cluster", seconds: 82},
 	{name: "faulty", dir: "mutations", seconds: 445, needs: []*tool{python}},
-	{name: "nodes", dir: "nodes", seconds: 3400, skip: kubeadmTest, needs: []*tool{helm, haproxy, git, skopeo, realNodes}, needsWeir: true},
+	{name: "nodes", dir: "nodes", seconds: 3400, skip: kubeadmTest + "|" + gitOpsTest, needs: []*tool{helm, haproxy, git, skopeo, realNodes}, needsWeir: true},
 	{name: "kubeadm", dir: "nodes", env: []string{"WEIR_CLUSTER=kubeadm"}, only: kubeadmTest, needs: []*tool{helm, haproxy, openssl, realNodes}, needsWeir: true},
+	{name: "gitops", dir: "nodes", env: []string{"WEIR_CLUSTER=kubeadm"}, only: gitOpsTest, needs: []*tool{helm, haproxy, certManager, realNodes}, needsWeir: true},
 	{name: "released", dir: "released", needs: []*tool{git}, needsWeir: true},
 	{name: "release", dir: "quickstart", seconds: 900, only: releaseTest, needs: []*tool{git, helm, skopeo, buildah}, needsWeir: true},
 	// It mounts, which not every machine of CI allows, so it has no seconds.

@@ -79,6 +79,7 @@ var (
 	}
 	newestAPIServer = &tool{name: "the newest kube-apiserver", pinned: []string{"tests/real/install-newest.sh"}}
 	cilium          = &tool{name: "Cilium's agent", pinned: []string{"tests/real/install-cilium.sh"}}
+	certManager     = &tool{name: "cert-manager", pinned: []string{"tests/real/install-cert-manager.sh"}}
 
 	chartHAProxy = &tool{
 		name: "the chart's HAProxy", probe: "command -v apt-get && test -e /usr/share/keyrings/debian-archive-keyring.gpg",
