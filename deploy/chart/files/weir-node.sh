@@ -192,7 +192,7 @@ check_room() {
   scarce=$(scarce_resource <<< "$response") ||
     fail "cannot tell whether this node has room for a forwarder: \`kubectl describe node\` does not show its pods and resources"
   [[ -z $scarce ]] || fail "this node has no room for a new forwarder ($scarce), so the kubelet would evict a pod." \
-    "Cordon the node, move a pod away, and try again."
+    "Cordon the node, move a pod away, try again, and uncordon it."
 }
 
 # A forwarder whose weir does not exist takes the whole way that it would take in an outage of weir.

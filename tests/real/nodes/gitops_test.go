@@ -20,14 +20,15 @@ func TestGitOps(t *testing.T) {
 	startOneNode(t)
 	startCertManager(t)
 	logWeirOnFailure(t)
-	apply := func() {
-		sh(t, "KUBE_VERSION="+newVersion+"\n"+block(t, gitOpsGuide, "helm template"))
+	const withWeir, withForwarder = "deployment/weir", "daemonset/weir-forwarder"
+	apply := func(fragment string) {
+		sh(t, "KUBE_VERSION="+newVersion+"\n"+block(t, gitOpsGuide, fragment))
 		awaitSettled(t)
 	}
 	const readCA = "kubectl --namespace weir get secret weir-serving-ca --output 'jsonpath={.data}'"
 
 	sh(t, `sed "s|registry.example.com|$REGISTRY|" deploy/examples/gitops.yaml > weir-values.yaml`)
-	apply()
+	apply(withWeir)
 	ca := sh(t, readCA)
 	awaitWebhook(t)
 	startReader(t)
@@ -35,14 +36,13 @@ func TestGitOps(t *testing.T) {
 	awaitReader(t, "mirror")
 
 	sh(t, "echo 'serve: {memory: 1Gi}' >> weir-values.yaml")
-	apply()
+	apply(withWeir)
 	assertContains(t, sh(t, "kubectl --namespace weir get pods --output yaml"), "memory: 1Gi")
 	routeNewReader(t)
 
-	sh(t, "APISERVER=https://192.0.2.11:6443\n"+block(t, gitOpsGuide, "cat >>"))
-	apply()
+	sh(t, "APISERVER=https://192.0.2.11:6443\n"+block(t, gitOpsGuide, "cat >"))
+	apply(withForwarder)
 	routeNewReader(t)
-	sh(t, inKubeSystem+"rollout status daemonset/weir-forwarder")
 	sh(t, "NODE=node1\n"+block(t, kubeadmGuide, "OnDelete"))
 	await(t, "kube-proxy at weir", func() error {
 		out, err := shell.Run(block(t, kubeadmGuide, "weir doctor"))
