@@ -45,7 +45,10 @@ func run(ctx context.Context) error {
 	if err := api.AddToScheme(scheme.Scheme); err != nil {
 		return err
 	}
-	all, err := ctrl.NewManager(ctrl.GetConfigOrDie(), ctrl.Options{Metrics: metrics.Options{BindAddress: "0"}})
+	config := ctrl.GetConfigOrDie()
+	// The injector takes the name of its field manager from this.
+	config.UserAgent = "cert-manager-cainjector/test"
+	all, err := ctrl.NewManager(config, ctrl.Options{Metrics: metrics.Options{BindAddress: "0"}})
 	if err != nil {
 		return err
 	}
