@@ -20,6 +20,7 @@ func TestGitOps(t *testing.T) {
 	startOneNode(t)
 	startCertManager(t)
 	logWeirOnFailure(t)
+	logNodesOnFailure(t)
 	const withWeir, withForwarder = "deployment/weir", "daemonset/weir-forwarder"
 	apply := func(fragment string) {
 		sh(t, "KUBE_VERSION="+newVersion+"\n"+block(t, gitOpsGuide, fragment))

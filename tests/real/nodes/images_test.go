@@ -41,6 +41,8 @@ type image struct {
 	asRoot bool
 }
 
+const loaderCache = "/etc/ld.so.cache"
+
 var libraryPath = regexp.MustCompile(`(/\S+) \(0x`)
 
 // loadImages gives every node the images of weir, kubectl and the Go client. dir holds their archives meanwhile.
@@ -100,6 +102,8 @@ func (i image) write(path string) error {
 	libraries, _ := exec.Command("ldd", i.program).Output()
 	for _, match := range libraryPath.FindAllStringSubmatch(string(libraries), -1) {
 		sources[match[1]] = match[1]
+		// Only by its cache does the loader find a library outside the usual directories.
+		sources[loaderCache] = loaderCache
 	}
 	// A program without libraries may still name the dynamic loader, which ldd then omits.
 	if program, err := elf.Open(i.program); err == nil {
