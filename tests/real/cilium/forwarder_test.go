@@ -17,13 +17,8 @@ import (
 	"weir.dev/tests/real/internal/pods"
 )
 
-// freeAddress has a host of its own on loopback, so no other process takes its port while it is closed.
-func freeAddress(t *testing.T) string {
-	t.Helper()
-	listener := must(net.Listen("tcp", pods.RandomIPv4()+":0"))(t)
-	defer listener.Close()
-	return listener.Addr().String()
-}
+// freeAddress has a host of its own on loopback, so its port is free. A trial listener would live on in a process that another test is starting.
+func freeAddress() string { return net.JoinHostPort(pods.RandomIPv4(), "7443") }
 
 // service refuses connections while it has no endpoint.
 type service struct {
@@ -33,7 +28,7 @@ type service struct {
 
 func newService(t *testing.T) *service {
 	t.Helper()
-	s := &service{address: freeAddress(t)}
+	s := &service{address: freeAddress()}
 	t.Cleanup(s.removeEndpoint)
 	return s
 }
@@ -73,7 +68,7 @@ func (s *site) startForwarder(t *testing.T, weir *service) string {
 		command.Env = append(command.Env, variable.Name+"="+local.Replace(variable.Value))
 	}
 	// A later entry replaces an earlier one.
-	address := freeAddress(t)
+	address := freeAddress()
 	command.Env = append(command.Env, "LISTEN="+address, "WEIR="+weir.address)
 	process := must(cluster.StartProcess(uniqueName("forwarder"), s.plane.Dir, command))(t)
 	stopAtEnd(t, process)
