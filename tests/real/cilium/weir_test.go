@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"weir.dev/tests/real/internal/audit"
 	"weir.dev/tests/real/internal/cilium"
@@ -167,7 +168,9 @@ func (s *site) upstreamReads(t *testing.T, agent *cilium.Agent) []audit.Entry {
 // awaitNoUpstreamWatch waits until the apiserver has ended those of the agent's watches that a mirror can serve.
 func (s *site) awaitNoUpstreamWatch(t *testing.T, agent *cilium.Agent) {
 	t.Helper()
-	wait.Eventually(t, "the end of the passed watches", wait.Timeout, func() error {
+	// A watch without changes reaches its mirror's floor only by a bookmark, which the apiserver sends once a minute.
+	const twoBookmarks = 150 * time.Second
+	wait.Eventually(t, "the end of the passed watches", twoBookmarks, func() error {
 		open := map[string]audit.Entry{}
 		for _, e := range must(s.audit.Select(audit.Filter{AgentPrefix: agent.Name, Verb: "watch"}))(t) {
 			if e.Stage == "ResponseComplete" {
