@@ -29,7 +29,7 @@ const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long it waits for the copies before it asks whether the replicas still have the mirrors.
 const COPY_INTERVAL: Duration = Duration::from_secs(120);
 
-/// What the start does about a configured resource that upstream does not serve.
+/// A starting node either waits for a configured resource that upstream does not serve, or skips it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum IfAbsent {
     Wait,

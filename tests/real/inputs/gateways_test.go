@@ -35,16 +35,19 @@ func startProxy(t *testing.T, scheme string) string {
 	if scheme == "socks5" {
 		admit = admitSocks
 	}
-	go func() {
-		for {
-			near, err := listener.Accept()
-			if err != nil {
-				return
-			}
-			go tunnel(near, admit)
-		}
-	}()
+	go serveTunnels(listener, admit)
 	return listener.Addr().String()
+}
+
+// serveTunnels returns once the listener is closed.
+func serveTunnels(listener net.Listener, admit func(*bufio.Reader, io.Writer) bool) {
+	for {
+		near, err := listener.Accept()
+		if err != nil {
+			return
+		}
+		go tunnel(near, admit)
+	}
 }
 
 func tunnel(near net.Conn, admit func(*bufio.Reader, io.Writer) bool) {

@@ -61,15 +61,7 @@ func startStrictGateway(t *testing.T) string {
 		header, err := reader.Peek(recordHeaderBytes)
 		return err == nil && binary.BigEndian.Uint16(header[3:]) <= maxHelloBytes
 	}
-	go func() {
-		for {
-			near, err := listener.Accept()
-			if err != nil {
-				return
-			}
-			go tunnel(near, admit)
-		}
-	}()
+	go serveTunnels(listener, admit)
 	return listener.Addr().String()
 }
 
