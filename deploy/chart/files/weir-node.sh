@@ -89,6 +89,7 @@ start_forwarder() {
   mkdir -p "$(directory "$1")" "$etc/manifests"
   put "$(directory "$1")/haproxy.cfg" <<< "$haproxy_cfg"
   put "$(directory "$1")/weir-ca.crt" <<< "$weir_ca"
+  check_room "$1"
   pod "$@" | put "$(manifest "$1")"
   await "$start_limit" is_open "$1" || fail "the forwarder has not started within $start_limit s. The kubelet must run, read" \
     "static pods from $etc/manifests, and be able to pull $image. See \`journalctl --unit kubelet\`.$(forwarder_log)"
@@ -156,10 +157,11 @@ has_renewed_lease() {
 
 # The steps.
 
-# Prints the first resource of which the node has too little left for a forwarder, from `kubectl describe node` on stdin.
-# No other output of kubectl adds requests up as a kubelet does, with init containers, sidecars and overhead.
+# scarce_resource POD: prints the first resource of which the node has too little left for this forwarder's pod, from
+# `kubectl describe node` on stdin. No other output of kubectl adds requests up as a kubelet does, with init containers, sidecars
+# and overhead. The mirror pod of an earlier start can still be listed, but the kubelet has freed its room.
 scarce_resource() {
-  awk -v cpu="$(forwarder_request cpu)" -v memory="$(forwarder_request memory)" '
+  awk -v pod="$1" -v cpu="$(forwarder_request cpu)" -v memory="$(forwarder_request memory)" '
     # A whole number, so that a forwarder that just fits is not lost to rounding.
     function thousandths(quantity,  prefix) {
       if (quantity ~ /m$/) return quantity + 0
@@ -170,11 +172,13 @@ scarce_resource() {
     section ~ /^Allocatable:/ { allocatable[$1] = $2 }
     section ~ /^Allocated resources:/ { requested[$1] = $2 }
     /^Non-terminated Pods:/ { requested["pods"] = substr($3, 2) }
+    section ~ /^Non-terminated Pods:/ && $1 == "kube-system" && $2 == pod { freed["pods"] = 1; freed["cpu"] = $3; freed["memory"] = $7 }
     END {
       needed["pods"] = 1; needed["cpu"] = cpu; needed["memory"] = memory
       for (name in needed) {
         if (requested[name] == "" || allocatable[name ":"] == "") exit 1
-        if (thousandths(requested[name]) + thousandths(needed[name]) > thousandths(allocatable[name ":"])) {
+        left = thousandths(allocatable[name ":"]) - thousandths(requested[name]) + thousandths(freed[name])
+        if (left < thousandths(needed[name])) {
           print name ": " requested[name] " of " allocatable[name ":"] " taken, " needed[name] " needed"
           exit
         }
@@ -182,14 +186,12 @@ scarce_resource() {
     }'
 }
 
-# A kubelet makes room for a static pod by evicting others, whatever their disruption budgets say.
+# check_room PORT: a kubelet makes room for a static pod by evicting others, whatever their disruption budgets say.
 check_room() {
-  await "$read_limit" read_own_lease --kubeconfig "$direct" ||
-    fail "the kubelet's credentials do not work even without a forwarder: $(last_error)"
   request --kubeconfig "$direct" describe node "$node" --show-events=false ||
     fail "cannot tell whether this node has room for a forwarder: $(last_error)"
   local scarce
-  scarce=$(scarce_resource <<< "$response") ||
+  scarce=$(scarce_resource "weir-kubelet-forwarder$(suffix "$1")-$node" <<< "$response") ||
     fail "cannot tell whether this node has room for a forwarder: \`kubectl describe node\` does not show its pods and resources"
   [[ -z $scarce ]] || fail "this node has no room for a new forwarder ($scarce), so the kubelet would evict a pod." \
     "Cordon the node, move a pod away, try again, and uncordon it."
@@ -266,7 +268,8 @@ move() {
 
   trial=$port
   write_kubeconfig "$port"
-  check_room
+  await "$read_limit" read_own_lease --kubeconfig "$direct" ||
+    fail "the kubelet's credentials do not work even without a forwarder: $(last_error)"
   try_fallback "$port"
   try_weir "$port"
 

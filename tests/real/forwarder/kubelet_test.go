@@ -49,6 +49,8 @@ type leaseServer struct {
 	// failingMethod is the method that gets 503.
 	failingMethod atomic.Value
 	load          atomic.Pointer[load]
+	// laterLoad replaces the load once the pods have been listed.
+	laterLoad atomic.Pointer[load]
 }
 
 func serveLease(t *testing.T, l *lease, isWeir bool) *leaseServer {
@@ -83,6 +85,9 @@ func serveLease(t *testing.T, l *lease, isWeir bool) *leaseServer {
 			fmt.Fprint(w, `{"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview", "status": {"userInfo": {"username": "system:node:node1"}}}`)
 		case r.URL.Path != leasePath:
 			s.load.Load().respond(w, r)
+			if later := s.laterLoad.Load(); later != nil && r.URL.Path == "/api/v1/pods" {
+				s.load.Store(later)
+			}
 		case r.Method == http.MethodPut:
 			l.renewals.Add(1)
 		default:

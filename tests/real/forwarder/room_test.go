@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// load is what a node offers, and the specs of its pods. A node without pods is one whose pods the kubelet may not list.
+// load is what a node offers, and its pods. A node without pods is one whose pods the kubelet may not list.
 type load struct {
 	cpu, memory string
 	maxPods     int
@@ -19,7 +19,12 @@ type load struct {
 var lightLoad = load{"2", "4Gi", 110, []string{requesting("100m", "70Mi")}}
 
 func requesting(cpu, memory string) string {
-	return fmt.Sprintf(`{"containers": [{"resources": {"requests": {"cpu": %q, "memory": %q}}}]}`, cpu, memory)
+	return fmt.Sprintf(`{"spec": {"containers": [{"resources": {"requests": {"cpu": %q, "memory": %q}}}]}}`, cpu, memory)
+}
+
+// mirrorPod is the apiserver's copy of a forwarder's pod.
+func mirrorPod(name string) string {
+	return fmt.Sprintf(`{"metadata": {"namespace": "kube-system", "name": "%s-node1"}, `, name) + requesting("10m", "64Mi")[1:]
 }
 
 // respond serves discovery, the node and its pods.
@@ -41,7 +46,7 @@ func (l *load) respond(w http.ResponseWriter, r *http.Request) {
 			w.WriteHeader(http.StatusForbidden)
 			return
 		}
-		fmt.Fprintf(w, `{"apiVersion": "v1", "kind": "PodList", "items": [{"spec": %s}]}`, strings.Join(l.pods, `}, {"spec": `))
+		fmt.Fprintf(w, `{"apiVersion": "v1", "kind": "PodList", "items": [%s]}`, strings.Join(l.pods, ", "))
 	default:
 		w.WriteHeader(http.StatusNotFound)
 	}
@@ -49,7 +54,7 @@ func (l *load) respond(w http.ResponseWriter, r *http.Request) {
 
 func TestScriptStartsNoForwarderWithoutRoom(t *testing.T) {
 	t.Parallel()
-	withInitContainer := `{"initContainers": [{"resources": {"requests": {"cpu": "2"}}}], "containers": [{}]}`
+	withInitContainer := `{"spec": {"initContainers": [{"resources": {"requests": {"cpu": "2"}}}], "containers": [{}]}}`
 	for cause, full := range map[string]load{
 		"pods: 2 of 2 taken, 1 needed":           {"2", "4Gi", 2, []string{"{}", "{}"}},
 		"cpu: 1991m of 2 taken, 10m needed":      {"2", "4Gi", 110, []string{requesting("1", "1Mi"), requesting("991m", "1Mi")}},
@@ -78,10 +83,29 @@ func TestScriptUsesTheLastRoomAndNeedsMoreOnlyForAnUpdate(t *testing.T) {
 	m.succeed(t, "move", "moved")
 	moved := m.files(t)
 
-	m.apiserver.load.Store(&load{"1", "1Gi", 2, []string{other, requesting("10m", "64Mi")}})
+	m.apiserver.load.Store(&load{"1", "1Gi", 2, []string{other, mirrorPod("weir-kubelet-forwarder")}})
 	m.succeed(t, "move", "unchanged")
 	m.weir = serveLease(t, m.lease, true)
 	m.failToMove(t, "no room for a new forwarder")
 	m.assertFiles(t, moved)
 	m.moveBack(t)
+}
+
+func TestScriptChecksTheRoomAgainForTheSecondStart(t *testing.T) {
+	t.Parallel()
+	other := requesting("990m", "960Mi")
+	startWithRoom := func(t *testing.T, laterPod string) *machine {
+		m := newMachine(t)
+		m.apiserver.load.Store(&load{"1", "1Gi", 2, []string{other}})
+		m.apiserver.laterLoad.Store(&load{"1", "1Gi", 2, []string{other, laterPod}})
+		return m
+	}
+	t.Run("a pod has taken the room", func(t *testing.T) {
+		m := startWithRoom(t, requesting("10m", "64Mi"))
+		m.failToMove(t, "no room for a new forwarder")
+		m.assertFiles(t, m.original)
+	})
+	t.Run("the first start's mirror pod is still there", func(t *testing.T) {
+		startWithRoom(t, mirrorPod("weir-kubelet-forwarder")).succeed(t, "move", "moved")
+	})
 }
