@@ -3,7 +3,8 @@
 //! 1. `files`, `input` and `json` find the audit events in each log, whatever store has exported it.
 //! 2. `event` parses a read as the proxy would, and `tally` counts the reads by user and outcome.
 //! 3. `mirrors`, `fleets` and `pollers` replay the reads through weir's rules, in the order of their `timeline`.
-//! 4. `report` adds up the outcomes, and `clients` tells how to route each user.
+//! 4. `report` adds up the outcomes, and `clients` tells how to route each user. `omissions` tells what the log
+//!    cannot show.
 
 mod clients;
 mod event;
@@ -13,6 +14,7 @@ mod gke;
 mod input;
 mod json;
 mod mirrors;
+mod omissions;
 mod pollers;
 mod progress;
 mod report;

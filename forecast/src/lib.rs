@@ -22,3 +22,5 @@ mod unpack;
 
 /// The guide for the clients that read Events.
 const EVENTS_GUIDE: &str = "docs/guides/job-runners.md";
+/// The remedy for reads of Events that costs less than weir, since it needs no further process.
+const EVENTS_CACHE_REMEDY: &str = "if you own the apiservers, start them with --watch-cache-sizes=events#100";

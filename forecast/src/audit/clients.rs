@@ -11,7 +11,7 @@ const DIRECT: [(&str, &str); 4] = [
         "antrea aws-node azure-cns calico canal cilium cni contiv flannel kindnet kube-proxy kube-router kuryr \
          multus netd network-node-identity network-operator nsx ovn ovnkube sdn spiderpool terway tigera weave \
          whereabouts ztunnel",
-        "it carries the traffic to weir; only the forwarder is safe, see docs/guides/kube-proxy.md",
+        "it carries the traffic to weir; only the forwarder is safe, see docs/guides/kube-proxy.md and node-agents.md",
     ),
     (
         "argo-cd argocd cattle config-management fleet-agent flux fluxcd gitops helm-controller helm-operator \

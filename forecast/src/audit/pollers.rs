@@ -6,7 +6,7 @@
 //! The rules need three facts that a log does not state:
 //!
 //! * A namespace's size follows from the rate at which its Events are created. If the log has no such creation in any
-//!   namespace, all are taken to be large.
+//!   namespace, the sizes are unknown, and no poller's list counts as served.
 //! * A wait for a proof lasts until the next write of an Event, and at most [`next_event_wait`].
 //! * A client whose list has ended before its next one is taken to send one after another, so they share no wait.
 //!   If the log lacks that end, as GKE's does, only lists of the same instant are known to overlap.
@@ -18,8 +18,7 @@ use tokio::time::Instant;
 use weir_core::fnv1a64;
 use weir_core::options::{Freshness, ListAt, ListScope};
 use weir_reads::rules::{
-    EVENTS_OF_MAX_INTERVAL, EventRead, Fleets, PollerRead, Pollers, RECENT_EVENT, Reader, Scan,
-    next_event_wait,
+    EventRead, Fleets, PollerRead, Pollers, RECENT_EVENT, Reader, Scan, next_event_wait,
 };
 
 use super::event::Event;
@@ -143,12 +142,13 @@ impl EventTraffic {
         counts
     }
 
-    /// Whether the log has lists whose outcome depends on the writes of Events, but no such write.
-    pub(super) fn lacks_writes(&self) -> bool {
-        let depends_on_writes = |list: &EventList| {
-            list.kind == ListKind::Consistent && list.scan != Scan::ONE && list.watch.is_none()
-        };
-        self.writes.times().next().is_none() && self.lists.requests().any(depends_on_writes)
+    pub(super) fn has_writes(&self) -> bool {
+        self.writes.times().next().is_some() || self.writes.unplaced > 0
+    }
+
+    /// Whether the log has a creation of an Event, and so tells the sizes of the namespaces.
+    pub(super) fn tells_sizes(&self) -> bool {
+        !self.created.is_empty()
     }
 
     /// The time from the first list or write to the last.
@@ -159,9 +159,6 @@ impl EventTraffic {
 
     /// The estimated number of Events in a list's namespace.
     fn stored(&self, list: &EventList, span: Duration) -> usize {
-        if self.created.is_empty() {
-            return EVENTS_OF_MAX_INTERVAL;
-        }
         let created = self.created.get(&list.namespace).copied().unwrap_or_default();
         (created as f64 * EVENT_TTL.div_duration_f64(span)) as usize
     }

@@ -14,12 +14,12 @@ use weir_reads::rules::{
 };
 use weir_routing::install::is_label;
 
-use super::event::{Outcome, VERBS};
+use super::event::Outcome;
 use super::mirrors::Started;
-use super::pollers::EventTraffic;
-use super::tally::{KUBELETS, MAX_REMEMBERED, MAX_ROWS, OTHERS, Tally};
+use super::omissions::Omissions;
+use super::tally::{KUBELETS, MAX_REMEMBERED, MAX_ROWS, OTHERS, Row, Tally};
 use super::timeline::MAX_ENTRIES;
-use crate::EVENTS_GUIDE;
+use crate::{EVENTS_CACHE_REMEDY, EVENTS_GUIDE};
 
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -28,6 +28,8 @@ pub(super) struct Counts {
     pub(super) served: u64,
     /// The reads that are served if the optional resources are preloaded too.
     pub(super) served_with_preload: u64,
+    /// The reads that count as passed only because the log lacks the facts to tell.
+    pub(super) unknown_reads: u64,
 }
 
 #[derive(Debug, Serialize)]
@@ -82,6 +84,8 @@ pub struct Report {
     pub(super) route: Vec<Client>,
     pub(super) kubelets: Counts,
     pub(super) direct: Vec<Client>,
+    /// The workloads that could be routed, but of which the log cannot tell whether they would gain.
+    pub(super) unknown: Vec<Client>,
     pub(super) values: Values,
     /// Entries for the chart's `preload`. They are not among the values, because Secrets need a decision.
     pub(super) optional_preload: BTreeSet<String>,
@@ -89,9 +93,31 @@ pub struct Report {
     pub(super) assumptions: Vec<String>,
 }
 
+/// The reads of a row, and their outcome once it is known which mirrors start.
+#[derive(Clone, Copy)]
+struct Reads {
+    outcome: Outcome,
+    count: u64,
+    is_unknown: bool,
+}
+
+impl Reads {
+    fn new(row: &Row, count: u64, has_mirror: bool, tally: &Tally) -> Self {
+        let outcome = match row.forecast.outcome {
+            Outcome::Mirror if !has_mirror => Outcome::Passed(PassReason::Lone),
+            outcome => outcome,
+        };
+        let depends_on_size = has_mirror && row.reads_events() && outcome != row.forecast.outcome_if_shared;
+        Self { outcome, count, is_unknown: depends_on_size && !tally.event_traffic.tells_sizes() }
+    }
+}
+
 impl Counts {
-    fn count(&mut self, outcome: Outcome, reads: u64) {
+    fn count(&mut self, Reads { outcome, count: reads, is_unknown }: Reads) {
         self.reads += reads;
+        if is_unknown {
+            self.unknown_reads += reads;
+        }
         if outcome == Outcome::Mirror {
             self.served += reads;
         }
@@ -109,61 +135,68 @@ impl Report {
         let served = rows.iter().filter(|(row, _)| row.forecast.outcome == Outcome::Mirror);
         let served = served.filter_map(|(row, _)| row.forecast.resource.clone());
         let mirrored = served.filter(|resource| has_mirror(resource) && !resource.is_events()).collect();
+        let omissions = Omissions::of(tally);
         let mut report = Self {
             events: tally.events,
             unreadable: tally.unreadable,
             first_unreadable,
             values: values(&mirrored),
-            warnings: warnings(tally, &started),
+            warnings: warnings(tally, &started, &omissions),
             assumptions: assumptions(),
             ..Self::default()
         };
         let mut users: BTreeMap<&str, Counts> = BTreeMap::new();
         let mut event_readers: BTreeMap<&str, Counts> = BTreeMap::new();
-        for &(ref row, reads) in &rows {
-            let outcome = match (row.forecast.outcome, &row.forecast.resource) {
-                (Outcome::Mirror, Some(resource)) if !has_mirror(resource) => {
-                    Outcome::Passed(PassReason::Lone)
-                }
-                (Outcome::NeedsPreload, Some(resource)) => {
-                    report.optional_preload.insert(format!("{resource}:protobuf"));
-                    Outcome::NeedsPreload
-                }
-                (outcome, _) => outcome,
-            };
-            report.count(outcome, reads);
-            users.entry(row.user.as_str()).or_default().count(outcome, reads);
-            if row.forecast.resource.as_ref().is_some_and(GroupResource::is_events) {
-                report.event_reads.count(outcome, reads);
-                event_readers.entry(row.user.as_str()).or_default().count(outcome, reads);
+        for (row, count) in &rows {
+            let resource = row.forecast.resource.as_ref();
+            let reads = Reads::new(row, *count, resource.is_none_or(has_mirror), tally);
+            if let (Outcome::NeedsPreload, Some(resource)) = (reads.outcome, resource) {
+                report.optional_preload.insert(format!("{resource}:protobuf"));
+            }
+            report.count(reads);
+            users.entry(row.user.as_str()).or_default().count(reads);
+            if row.reads_events() {
+                report.event_reads.count(reads);
+                event_readers.entry(row.user.as_str()).or_default().count(reads);
             }
         }
         report.next_step = NextStep::for_event_readers(event_readers, tally);
         report.kubelets = users.remove(KUBELETS).unwrap_or_default();
         users.remove(OTHERS);
         for (user, counts) in users {
-            report.add_client(user, counts, tally.accounts.advice(user));
+            report.add_client(user, counts, tally.accounts.advice(user), &omissions);
         }
         report.route.sort_by_key(|client| Reverse((client.counts.served, client.counts.reads)));
         report.direct.sort_by_key(|client| Reverse(client.counts.reads));
+        report.unknown.sort_by_key(|client| Reverse((client.counts.unknown_reads, client.counts.reads)));
+        report.warnings.extend(size_warning(report.total.unknown_reads));
         report
     }
 
-    fn count(&mut self, outcome: Outcome, reads: u64) {
-        let reason = match outcome {
+    fn count(&mut self, reads: Reads) {
+        let reason = match reads.outcome {
             Outcome::Mirror => None,
             Outcome::NeedsPreload => Some(PassReason::NotMirrored),
             Outcome::Passed(reason) => Some(reason),
         };
         if let Some(reason) = reason {
-            *self.passed.entry(reason.label()).or_default() += reads;
+            *self.passed.entry(reason.label()).or_default() += reads.count;
         }
-        self.total.count(outcome, reads);
+        self.total.count(reads);
     }
 
-    fn add_client(&mut self, user: &str, counts: Counts, advice: Result<String, &str>) {
+    fn add_client(
+        &mut self,
+        user: &str,
+        counts: Counts,
+        advice: Result<String, &str>,
+        omissions: &Omissions,
+    ) {
         let (list, advice) = match advice {
             Ok(command) if counts.served_with_preload > 0 => (&mut self.route, command),
+            Ok(command) if counts.unknown_reads > 0 || omissions.may_hide_served_reads() => {
+                (&mut self.unknown, command)
+            }
             Ok(_) => (&mut self.direct, "mirrors would serve none of its reads".to_owned()),
             Err(reason) => (&mut self.direct, reason.to_owned()),
         };
@@ -184,7 +217,9 @@ impl NextStep {
             false => ("route the workloads that read events", routable),
             true => ("give weir's address to the clients that read events", outside),
         };
-        let action = format!("{step}, which run as {}", escape::line(&first_of(&users, 3)));
+        let names = first_of(&users, 3);
+        let action =
+            format!("{EVENTS_CACHE_REMEDY}; otherwise {step}, which run as {}", escape::line(&names));
         (!users.is_empty()).then_some(Self { action, guide: EVENTS_GUIDE })
     }
 }
@@ -229,21 +264,16 @@ fn assumptions() -> Vec<String> {
              would wait. After a long wait that no other list shares, its next lists are passed through."
         ),
         "Groups that are not built in hold custom resources, except the metrics APIs.".to_owned(),
-        "The audit policy records all reads. Those that it omits are missing from every share.".to_owned(),
+        "Reads that the audit policy omits are unknown, and are missing from every share.".to_owned(),
     ]
 }
 
-fn warnings(tally: &Tally, started: &Started) -> Vec<String> {
+fn warnings(tally: &Tally, started: &Started, omissions: &Omissions) -> Vec<String> {
     if tally.rows().next().is_none() {
         let remedy = "The audit policy must record get, list and watch at the stage ResponseComplete.";
         return vec![format!("The log has no reads. {remedy}")];
     }
-    let mut warnings = Vec::new();
-    for verb in VERBS {
-        if !tally.rows().any(|(row, _)| row.forecast.verb == verb) {
-            warnings.push(format!("The log has no {verb} requests. The audit policy may omit them."));
-        }
-    }
+    let mut warnings = omissions.warnings();
     if tally.rows().any(|(row, _)| row.user == OTHERS) {
         let limit = format!("more than {MAX_ROWS} combinations of user, verb and resource");
         warnings.push(format!("The log has {limit}. The further ones count only in the totals."));
@@ -255,7 +285,7 @@ fn warnings(tally: &Tally, started: &Started) -> Vec<String> {
             tally.small_lists.unplaced
         ));
     }
-    warnings.extend(event_warnings(&tally.event_traffic));
+    warnings.extend(unplaced_events_warning(tally));
     if started.unknown > 0 {
         warnings.push(format!(
             "Resources that may lack a mirror only because their reads have no time, or are beyond the first \
@@ -279,21 +309,23 @@ fn warnings(tally: &Tally, started: &Started) -> Vec<String> {
     warnings
 }
 
-fn event_warnings(traffic: &EventTraffic) -> Vec<String> {
-    let mut warnings = Vec::new();
-    if traffic.lacks_writes() {
-        warnings.push(
-            "The log has no writes of Events, so it cannot tell which consistent lists of Events mirrors would serve. A job \
-             runner may look unserved. The audit policy must record create, update and patch of Events."
-                .to_owned(),
-        );
-    }
-    let unplaced = traffic.lists.unplaced + traffic.writes.unplaced;
-    if unplaced > 0 {
-        warnings.push(format!(
+fn unplaced_events_warning(tally: &Tally) -> Option<String> {
+    let unplaced = tally.event_traffic.lists.unplaced + tally.event_traffic.writes.unplaced;
+    (unplaced > 0).then(|| {
+        format!(
             "Lists of Events may count as passed because of reads or writes of Events that have no time, or are beyond \
              the first {MAX_ENTRIES}. Such log entries: {unplaced}."
-        ));
-    }
-    warnings
+        )
+    })
+}
+
+fn size_warning(unknown_reads: u64) -> Option<String> {
+    (unknown_reads > 0).then(|| {
+        format!(
+            "The log has no writes of Events that tell the size of a namespace. Mirrors serve a job runner's consistent \
+             lists only in a namespace with over {MAX_DIRECT_OBJECTS} Events. Lists that count as passed, but may be \
+             served: {unknown_reads}. Let the audit policy record create, update and patch of Events, or use \
+             `weir advise --from-cluster`."
+        )
+    })
 }

@@ -31,6 +31,12 @@ pub(super) struct Row {
     pub(super) forecast: Forecast,
 }
 
+impl Row {
+    pub(super) fn reads_events(&self) -> bool {
+        self.forecast.resource.as_ref().is_some_and(GroupResource::is_events)
+    }
+}
+
 /// The events of a row by stage. A watch has both stages, unless the policy or an end of the log cuts one off.
 /// So the larger count is that of the requests, in any order of lines and for a log of any length.
 #[derive(Debug, Default)]

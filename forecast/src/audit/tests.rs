@@ -157,7 +157,7 @@ fn entries_of_gke_are_forecast() {
     assert_eq!((report.events, report.unreadable, report.route[0].counts.served), (8, 1, 3));
     assert_eq!(json!(report.passed), json!({"freshness": 1, "no permit": 1}));
     assert!(report.values.on_demand.extra_resources.contains("sites.example.com"));
-    assert!(report.warnings[0].starts_with("GKE"));
+    assert!(report.warnings.last().unwrap().starts_with("GKE"));
 }
 
 #[test]
@@ -313,9 +313,9 @@ fn each_api_group_of_events_needs_sustained_demand() {
     assert_eq!([served(10, 1, either_group), served(20, 1, either_group)], [0, 20]);
 }
 
-/// A request that is received so many milliseconds after 1970, and takes 50 ms.
+/// A request that is received so many milliseconds after the first minute of 1970, and takes 50 ms.
 fn at(millis: i64, event: Value) -> Value {
-    let time = |millis| json!(jiff::Timestamp::from_millisecond(millis).unwrap().to_string());
+    let time = |millis: i64| json!(jiff::Timestamp::from_millisecond(60_000 + millis).unwrap().to_string());
     with(with(event, "requestReceivedTimestamp", time(millis)), "stageTimestamp", time(millis + 50))
 }
 
@@ -325,18 +325,28 @@ fn served_event_lists(pause_millis: i64, list: impl Fn(i64) -> Value, others: &[
     report_of(&lists.chain(others.iter().cloned()).collect::<Vec<_>>()).event_reads.served
 }
 
+/// Creations at one moment. In a log of so many seconds, they stand for a namespace with over 10,000 Events.
+fn burst_of_events(millis: i64, seconds: i64) -> Vec<Value> {
+    vec![at(millis, event("kubelet", "create", JOB_EVENTS)); 3 * seconds as usize]
+}
+
+/// Like [`served_event_lists`], in a large namespace whose last Event was written 10 s before the first list.
+fn served_while_quiet(pause_millis: i64, list: impl Fn(i64) -> Value) -> u64 {
+    served_event_lists(pause_millis, list, &burst_of_events(-10_000, 10 + pause_millis / 10))
+}
+
 fn list_of_job_events(_: i64) -> Value {
     event(SHOP, "list", &format!("{JOB_EVENTS}?fieldSelector=involvedObject.name%3Da"))
 }
 
 #[test]
 fn lists_of_events_in_a_row_are_passed_through_but_those_that_share_their_waits_are_served() {
-    assert_eq!(served_event_lists(60, list_of_job_events, &[]), 4, "kubectl describe pods");
-    assert_eq!(served_event_lists(40, list_of_job_events, &[]), 98, "each overlaps the next");
+    assert_eq!(served_while_quiet(60, list_of_job_events), 4, "kubectl describe pods");
+    assert_eq!(served_while_quiet(40, list_of_job_events), 98, "each overlaps the next");
     let of_two_pods =
         |number: i64| with(list_of_job_events(number), "sourceIPs", json!([(number % 2).to_string()]));
-    assert_eq!(served_event_lists(60, of_two_pods, &[]), 98);
-    assert_eq!(served_event_lists(1_000, of_two_pods, &[]), 4, "each wait ends before the next list");
+    assert_eq!(served_while_quiet(60, of_two_pods), 98);
+    assert_eq!(served_while_quiet(1_000, of_two_pods), 4, "each wait ends before the next list");
 }
 
 #[test]
@@ -353,8 +363,8 @@ fn a_poller_of_events_is_served_while_writes_end_its_waits_soon() {
         98,
         "the first two are no polling yet"
     );
-    assert_eq!(served_event_lists(3_000, list_of_job_events, &[]), 0, "nobody shares a comparison");
-    assert_eq!(served_event_lists(1_000, list_of_job_events, &[]), 4, "without writes every wait is long");
+    assert_eq!(served_while_quiet(3_000, list_of_job_events), 0, "nobody shares a comparison");
+    assert_eq!(served_while_quiet(1_000, list_of_job_events), 4, "without writes every wait is long");
     assert_eq!(served_event_lists(6_000, list_of_job_events, &creations(JOB_EVENTS, 6_000)), 0, "too slow");
     let of_people = |number| event(&format!("person-{number}"), "list", JOB_EVENTS);
     assert_eq!(served_event_lists(3_000, of_people, &writes), 0);
@@ -370,16 +380,56 @@ fn a_poller_of_events_is_served_while_writes_end_its_waits_soon() {
 }
 
 #[test]
-fn consistent_lists_of_events_without_logged_writes_cause_a_warning() {
-    let is_warned = |log: &[Value], text: &str| text::render(&report_of(log)).contains(text);
-    let no_writes = "The log has no writes of Events";
-    let list = at(0, list_of_job_events(0));
-    let write = event("kubelet", "patch", &format!("{JOB_EVENTS}/a"));
-    assert!(is_warned(&[list.clone(), at(100, event("kubelet", "create", PODS))], no_writes));
-    assert!(!is_warned(&[list.clone(), at(100, write.clone())], no_writes));
-    let poll = event(SHOP, "list", &format!("{JOB_EVENTS}?resourceVersion=7"));
-    assert!(!is_warned(&[at(0, poll), at(0, watch(SHOP, JOB_EVENTS))], no_writes), "both are served anyway");
-    assert!(is_warned(&[list, write], "writes of Events that have no time"));
+fn consistent_lists_of_events_are_unknown_unless_the_log_tells_the_size_of_their_namespace() {
+    let lists: Vec<Value> = (0..100).map(|number| at(number * 40, list_of_job_events(number))).collect();
+    let report_with = |others: &[Value]| json!(report_of(&[&lists, others].concat()));
+    let patch = at(100, event("kubelet", "patch", &format!("{JOB_EVENTS}/a")));
+    for others in [at(100, event("kubelet", "create", PODS)), patch] {
+        let report = report_with(&[others]);
+        assert_eq!([&report["served"], &report["unknownReads"]], [0, 100]);
+        assert_eq!([&report["direct"], &report["unknown"][0]["user"]], [&json!([]), &json!(SHOP)]);
+        assert!(report["warnings"].to_string().contains("over 200 Events"), "{report}");
+    }
+    let small = report_with(&[at(100, event("kubelet", "create", "/api/v1/namespaces/shop/events"))]);
+    assert_eq!([&small["served"], &small["unknownReads"]], [0, 0]);
+    assert!(!small["warnings"].to_string().contains("Events"), "{small}");
+    let untimed = report_with(&[event("kubelet", "create", JOB_EVENTS)]);
+    assert!(untimed["warnings"].to_string().contains("writes of Events that have no time"), "{untimed}");
+}
+
+#[test]
+fn no_client_is_told_to_stay_direct_for_reads_that_the_log_may_omit() {
+    let runner = event(SHOP, "get", "/api/v1/namespaces/shop/pods/a");
+    let scheduler = "system:kube-scheduler";
+    let mut log = vec![runner, watch(scheduler, PODS), event(scheduler, "list", PODS)];
+    let report = report_of(&log);
+    let printed = text::render(&report);
+    assert!(printed.contains("The log has no request for Events"), "{printed}");
+    assert!(matches!(&report.direct[..], [only] if only.user == scheduler), "{printed}");
+    assert!(printed.contains("The log cannot tell") && printed.contains(SHOP), "{printed}");
+
+    log.push(at(0, event("kubelet", "create", JOB_EVENTS)));
+    let report = report_of(&log);
+    assert_eq!((report.direct.len(), report.warnings.len()), (2, 0), "{report:?}");
+    log.pop();
+    log[1] = event("alice", "list", JOB_EVENTS);
+    assert!(report_of(&log).direct.iter().all(|client| client.user != SHOP), "the log has no watch");
+}
+
+#[test]
+fn reads_that_every_node_sends_cause_a_warning_if_the_log_lacks_them() {
+    let kube_proxy = "system:serviceaccount:kube-system:kube-proxy";
+    let kubelet = "system:node:a";
+    let slices = "/apis/discovery.k8s.io/v1/endpointslices";
+    for (logged, omitted, warning) in [
+        (watch(kube_proxy, slices), watch(kube_proxy, "/api/v1/services"), "watches of Services"),
+        (watch(kubelet, PODS), event(kubelet, "get", "/api/v1/nodes/a"), "gets of nodes"),
+    ] {
+        let is_warned = |log: &[Value]| report_of(log).warnings.concat().contains(warning);
+        assert!(!is_warned(&[watch(SHOP, PODS)]), "{warning}");
+        assert!(!is_warned(&[logged.clone(), omitted]), "{warning}");
+        assert!(is_warned(&[logged]), "{warning}");
+    }
 }
 
 #[test]
@@ -398,7 +448,7 @@ fn only_a_not_older_than_read_of_events_is_a_poll() {
     ] {
         let other = event(SHOP, verb, &format!("{JOB_EVENTS}?{query}"));
         let read = |number| if number % 2 == 0 { other.clone() } else { list_of_job_events(number) };
-        assert_eq!(served_event_lists(1_000, read, &[]), 50 + if is_poll { 49 } else { 0 }, "{query}");
+        assert_eq!(served_while_quiet(1_000, read), 50 + if is_poll { 49 } else { 0 }, "{query}");
     }
 }
 
@@ -434,7 +484,8 @@ fn a_list_shares_the_wait_of_a_watch_only_before_its_response_starts() {
                 at(second * 1_000 + list_after_millis, list_of_job_events(0)),
             ]
         };
-        report_of(&(0..50).flat_map(pair).collect::<Vec<_>>()).event_reads.served - 50
+        let log: Vec<_> = (0..50).flat_map(pair).chain(burst_of_events(-10_000, 60)).collect();
+        report_of(&log).event_reads.served - 50
     };
     assert_eq!([served_lists(40), served_lists(60)], [49, 2]);
 }
@@ -453,7 +504,8 @@ fn the_stages_of_a_watch_of_events_are_one_read_of_the_demand() {
 #[test]
 fn the_readers_of_events_are_the_next_step_and_need_no_chart_value() {
     let runner = "system:serviceaccount:ci:runner";
-    let mut events = vec![watch(SHOP, PODS)];
+    let mut events = burst_of_events(-60_000, 20);
+    events.push(watch(SHOP, PODS));
     for number in 0..20 {
         events.push(numbered(event(runner, "list", JOB_EVENTS), number, 1));
         events.push(numbered(watch("alice", "/apis/events.k8s.io/v1/events"), number, 1));
@@ -471,7 +523,8 @@ fn a_reader_of_events_outside_the_cluster_is_the_next_step_but_the_control_plane
         let events: Vec<Value> = (0..10).map(|number| numbered(watch(user, JOB_EVENTS), number, 1)).collect();
         report_of(&events).next_step.map(|step| step.action)
     };
-    let expected = r"give weir's address to the clients that read events, which run as airflow\n";
+    let expected = "if you own the apiservers, start them with --watch-cache-sizes=events#100; otherwise give \
+                    weir's address to the clients that read events, which run as airflow\\n";
     assert_eq!(action("airflow\n").as_deref(), Some(expected));
     assert_eq!(action("system:kube-controller-manager"), None);
     assert_eq!(action("system:serviceaccount:argocd:server"), None);
@@ -485,12 +538,14 @@ fn lists_of_events_from_gke_are_concurrent_only_at_the_same_instant() {
             "authenticationInfo": {"principalEmail": SHOP},
         }})
     };
-    let in_a_row = report_of(&(10..30).map(entry).collect::<Vec<_>>());
+    let at_ten: jiff::Timestamp = "2026-01-05T10:00:00Z".parse().unwrap();
+    let burst = burst_of_events(at_ten.as_millisecond() - 60_000, 30);
+    let in_a_row = report_of(&(10..30).map(entry).chain(burst.clone()).collect::<Vec<_>>());
     assert_eq!(in_a_row.event_reads.served, 3);
     assert!(
         in_a_row.warnings.iter().any(|line| line.starts_with("GKE") && line.contains("may serve far more"))
     );
-    assert_eq!(report_of(&[10; 100].map(entry)).event_reads.served, 98);
+    assert_eq!(report_of(&[burst, vec![entry(10); 100]].concat()).event_reads.served, 98);
 }
 
 #[test]
@@ -504,16 +559,21 @@ fn the_report_ranks_workloads_and_names_their_resources() {
         watch("system:node:b", PODS),
         watch("system:kube-scheduler", PODS),
         event("system:serviceaccount:getter:default", "get", "/api/v1/nodes/a"),
+        at(0, event("kubelet", "create", JOB_EVENTS)),
     ]);
     let report = serde_json::to_value(report).unwrap();
     assert_eq!(report["route"][0]["user"], heavy);
     assert_eq!(report["route"][1]["advice"], "kubectl label namespace shop weir.dev/route=preferred");
-    assert_eq!(report["direct"].as_array().unwrap().len(), 2);
-    assert_eq!(report["kubelets"], json!({"reads": 2, "served": 1, "servedWithPreload": 2}));
+    assert_eq!(report["direct"][0]["user"], "system:kube-scheduler");
+    assert_eq!(report["unknown"][0]["user"], "system:serviceaccount:getter:default");
+    assert_eq!(
+        report["kubelets"],
+        json!({"reads": 2, "served": 1, "servedWithPreload": 2, "unknownReads": 0})
+    );
     let on_demand = json!({"resources": ["pods"], "extraResources": ["sites.example.com"]});
     assert_eq!(report["values"], json!({"onDemand": on_demand}));
     assert_eq!(report["optionalPreload"], json!(["secrets:protobuf"]));
-    assert_eq!(report["warnings"], json!(["The log has no list requests. The audit policy may omit them."]));
+    assert_eq!(report["warnings"][0], "The log has no list requests. The audit policy may omit them.");
 }
 
 #[test]

@@ -46,6 +46,12 @@ pub fn render(report: &Report) -> String {
         let kubelets = Client { user: KUBELETS.into(), counts: report.kubelets, advice };
         add_clients(&mut lines, "Kubelets are moved by their kubeconfig:", "HOW", &[kubelets]);
     }
+    add_clients(
+        &mut lines,
+        "The log cannot tell whether these workloads would gain:",
+        "TO TRY IT",
+        &report.unknown,
+    );
     add_clients(&mut lines, "These clients should stay direct:", "WHY", &report.direct);
     add_values(&mut lines, report);
     lines.push("\nAssumptions:".to_owned());
@@ -54,7 +60,7 @@ pub fn render(report: &Report) -> String {
 }
 
 fn add_shares(lines: &mut Vec<String>, report: &Report) {
-    let Counts { reads, served, served_with_preload } = report.total;
+    let Counts { reads, served, served_with_preload, .. } = report.total;
     lines.push(format!("\nMirrors would serve {} of the reads.", percent(served, reads)));
     if served_with_preload > served {
         let share = percent(served_with_preload, reads);
@@ -77,7 +83,8 @@ fn add_event_reads(lines: &mut Vec<String>, report: &Report) {
     let Counts { reads, served, .. } = report.event_reads;
     if served > 0 {
         lines.push(format!(
-            "\nReads of Events: {reads}, of which mirrors would serve {}. Each list reads a whole namespace from etcd.",
+            "\nReads of Events: {reads}, of which mirrors would serve {}. Unless the apiserver caches Events, \
+             each list reads a whole namespace from etcd.",
             percent(served, reads)
         ));
     }

@@ -60,11 +60,6 @@ impl<T> Timeline<T> {
         })
     }
 
-    /// All requests, in no order.
-    pub(super) fn requests(&self) -> impl Iterator<Item = &T> {
-        self.entries.values().flatten().map(|(_, request)| request)
-    }
-
     /// The times of all requests, in no order.
     pub(super) fn times(&self) -> impl Iterator<Item = Instant> {
         self.entries.values().flatten().map(|(received, _)| *received)
