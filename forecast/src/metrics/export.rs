@@ -84,7 +84,7 @@ impl Targets {
         let key: [String; 2] =
             ["instance", "job"].map(|label| sample.label(label).chars().take(MAX_LABEL_CHARS).collect());
         let scrape =
-            self.scrapes.entry(key).or_insert_with_key(|[instance, _]| Scrape::of_instance(instance.clone()));
+            self.scrapes.entry(key).or_insert_with_key(|[instance, _]| Scrape::of_instance(instance));
         if scrape.is_contradicted_by(sample) {
             return Err(ScrapeError::SeveralProcesses);
         }
@@ -104,8 +104,9 @@ impl Targets {
         let likeliest = scrapes.iter().max_by_key(|scrape| scrape.resource_count());
         let missing = likeliest.ok_or(ScrapeError::NoScrape)?.missing_metric();
         scrapes.retain(|scrape| scrape.missing_metric().is_none());
-        // Two jobs may scrape one apiserver.
-        scrapes.dedup_by(|a, b| a.instance == b.instance && a.clock_step(b).is_some());
+        // Two jobs may scrape one process, also at two of its ports.
+        scrapes.sort_by(|a, b| a.host.cmp(&b.host).then(a.started_at.total_cmp(&b.started_at)));
+        scrapes.dedup_by(|a, b| a.host == b.host && a.clock_step(b).is_some());
         match missing {
             Some(name) if scrapes.is_empty() => Err(ScrapeError::MissingMetric(name)),
             _ => Ok(scrapes),

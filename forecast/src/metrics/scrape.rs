@@ -31,8 +31,8 @@ const OPTIONAL: [(&str, &str); 3] = [
 /// The state of one apiserver process.
 #[derive(Debug, Default)]
 pub struct Scrape {
-    /// The label `instance` of an export, or empty.
-    pub(super) instance: String,
+    /// The label `instance` of an export without its port, or empty. k3s has the same metrics at several ports.
+    pub(super) host: String,
     /// In seconds since 1970. It identifies the process.
     pub(super) started_at: f64,
     pub(super) cpu_seconds: f64,
@@ -55,8 +55,9 @@ pub struct Scrape {
 }
 
 impl Scrape {
-    pub(super) fn of_instance(instance: String) -> Self {
-        Self { instance, ..Self::default() }
+    pub(super) fn of_instance(instance: &str) -> Self {
+        let with_port = instance.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
+        Self { host: with_port.map_or(instance, |(host, _)| host).to_owned(), ..Self::default() }
     }
 
     /// The first of the required metrics that the scrape lacks.
@@ -71,12 +72,11 @@ impl Scrape {
 
     /// By how many seconds the clock has stepped between two scrapes. `None` if they are of different processes.
     pub(super) fn clock_step(&self, other: &Self) -> Option<f64> {
-        let is_same_instance =
-            self.instance == other.instance || self.instance.is_empty() || other.instance.is_empty();
+        let is_same_host = self.host == other.host || self.host.is_empty() || other.host.is_empty();
         let moved = (self.started_at - other.started_at).abs();
         // A start has hundredths of a second, and those stay.
         let is_whole = (moved - moved.round()).abs() < 0.005;
-        (is_same_instance && is_whole && moved.round() <= MAX_CLOCK_STEP_SECONDS).then_some(moved.round())
+        (is_same_host && is_whole && moved.round() <= MAX_CLOCK_STEP_SECONDS).then_some(moved.round())
     }
 
     pub(super) fn resource_count(&self) -> usize {

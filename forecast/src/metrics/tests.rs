@@ -457,6 +457,24 @@ fn an_export_is_added_up_by_instance() {
 }
 
 #[test]
+fn a_process_that_is_scraped_at_two_ports_counts_once() {
+    let export = |uptime, cpu_seconds| {
+        let targets = [
+            ("10.0.0.1:10250", 1_000),
+            ("10.0.0.1:443", 700),
+            ("10.0.0.1:6443", 1_000),
+            ("[fd00::2]:10250", 1_000),
+            ("[fd00::2]:6443", 1_000),
+        ];
+        let pages = targets
+            .map(|(instance, start)| exported(instance, "k3s", 0, &page(start, uptime, cpu_seconds, "")));
+        scrape(&pages.concat())
+    };
+    let interval = Interval::between(&export(100, 10), &export(160, 16), MINUTE).unwrap();
+    assert_eq!((interval.apiservers, interval.cpu_seconds), (3, 18.0));
+}
+
+#[test]
 fn an_export_without_the_clock_of_flow_control_has_its_timestamps() {
     let export = |milliseconds, cpu_seconds| {
         let page = without(&page(1, 1, cpu_seconds, ""), "apiserver_flowcontrol");
