@@ -55,6 +55,7 @@ var (
 	requestRound = requestPace{320, 4, 25 * time.Millisecond}
 	listRound    = requestPace{40, 1, 50 * time.Millisecond}
 	changeRound  = requestPace{20, 1, 100 * time.Millisecond}
+	checkRound   = requestPace{100, 1, 20 * time.Millisecond}
 )
 
 func (p requestPace) offsets() []time.Duration {
@@ -85,6 +86,7 @@ func paced(ctx context.Context, pace requestPace, request weighedRequest) func()
 type weightLoads struct {
 	typed  *kubernetes.Clientset
 	raw    *client.Client
+	json   *client.Client
 	leases []*coordinationv1.Lease
 	// needsMirror fails a streaming list that weir has passed through.
 	needsMirror bool
@@ -95,7 +97,8 @@ func newWeightLoads(endpoint client.Endpoint) (*weightLoads, error) {
 		Host: endpoint.URL, TLSClientConfig: rest.TLSClientConfig{CAData: endpoint.CA}, BearerToken: weightsUser, QPS: -1,
 		ContentConfig: rest.ContentConfig{ContentType: runtime.ContentTypeProtobuf}, WarningHandler: rest.NoWarnings{},
 	})
-	return &weightLoads{typed: typed, raw: newClient(endpoint, weightsUser).WithAccept(client.Protobuf)}, err
+	c := newClient(endpoint, weightsUser)
+	return &weightLoads{typed: typed, raw: c.WithAccept(client.Protobuf), json: c}, err
 }
 
 // fill creates the objects, and returns the apiserver's version.
@@ -112,6 +115,7 @@ func (l *weightLoads) fill(ctx context.Context, b *testbed) (*version.Info, erro
 		b.create(ctx, "/api/v1/namespaces/kube-public/serviceaccounts", corev1.ServiceAccount{ObjectMeta: named(tokenOwner)}),
 		b.create(ctx, "/api/v1/namespaces/kube-public/pods", owner),
 		b.createEndpointSlices(ctx),
+		b.storeScannedEvents(ctx),
 		b.createEach(weighedServiceCount, func(admin *client.Client, n int) error {
 			spec := corev1.ServiceSpec{Selector: map[string]string{"app": sliceName(n)}, Ports: []corev1.ServicePort{{Name: "http", Port: 80}}}
 			_, err := post(ctx, admin, weighedServices, corev1.Service{ObjectMeta: named(sliceName(n)), Spec: spec})
@@ -198,6 +202,18 @@ func (l *weightLoads) reviewAccess(ctx context.Context, _ int) error {
 	read := &authorizationv1.ResourceAttributes{Verb: "watch", Resource: "pods"}
 	review := &authorizationv1.SelfSubjectAccessReview{Spec: authorizationv1.SelfSubjectAccessReviewSpec{ResourceAttributes: read}}
 	_, err := l.typed.AuthorizationV1().SelfSubjectAccessReviews().Create(ctx, review, metav1.CreateOptions{})
+	return err
+}
+
+// checkAsForwarder sends a forwarder's health check over a new connection. weir knows it by the lack of a token and a User-Agent.
+func (l *weightLoads) checkAsForwarder(ctx context.Context, _ int) error {
+	forwarder := client.NewHTTP1(l.raw.Endpoint, "", "")
+	defer forwarder.Close()
+	header, err := get(ctx, forwarder, "/livez?exclude=etcd", nil)
+	// The apiserver would have set this header.
+	if err == nil && header.Get("Audit-Id") != "" {
+		err = errors.New("weir has passed a forwarder's check through")
+	}
 	return err
 }
 

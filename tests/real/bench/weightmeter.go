@@ -15,7 +15,9 @@ import (
 
 const (
 	weighedIdleTime = 4 * time.Second
-	repetitions     = 3
+	// weirIdleTime is longer, since an idle weir sends only a request every few seconds.
+	weirIdleTime = 12 * time.Second
+	repetitions  = 3
 )
 
 // weightMeter measures loads as differences from idle, in microseconds. After an error it measures nothing.
@@ -110,8 +112,8 @@ func (m *weightMeter) roundTime(ctx context.Context, load func() error) float64 
 func (m *weightMeter) weirIdle(ctx context.Context, pids []int) (cores, requests float64) {
 	before, errBefore := m.apiserver.Metrics(ctx)
 	began := time.Now()
-	microseconds := m.processTime(pids, 0, func() error { return sleep(ctx, weighedIdleTime) })
+	microseconds := m.processTime(pids, 0, func() error { return sleep(ctx, weirIdleTime) })
 	after, errAfter := m.apiserver.Metrics(ctx)
 	m.fail(errors.Join(errBefore, errAfter))
-	return microseconds / float64(weighedIdleTime.Microseconds()), float64(requestsBetween(before, after)) / time.Since(began).Seconds()
+	return microseconds / float64(weirIdleTime.Microseconds()), float64(requestsBetween(before, after)) / time.Since(began).Seconds()
 }

@@ -32,6 +32,9 @@ type apiserverWeights struct {
 	InitialEvent       sizedWeight `json:"initialEvent"`
 	SkippedObject      float64     `json:"skippedObject"`
 	ListedObject       float64     `json:"listedObject"`
+	ScannedByList      float64     `json:"scannedByList"`
+	ScannedByWatch     float64     `json:"scannedByWatch"`
+	DecodedByWatch     float64     `json:"decodedByWatch"`
 	Watch              float64     `json:"watch"`
 	List               float64     `json:"list"`
 	Get                float64     `json:"get"`
@@ -51,6 +54,8 @@ type weirWeights struct {
 	InitialEvent  float64     `json:"initialEvent"`
 	Watch         float64     `json:"watch"`
 	PassedRequest float64     `json:"passedRequest"`
+	Change        float64     `json:"change"`
+	Connection    float64     `json:"connection"`
 }
 
 // sizedWeight is the cost of an event, which grows with its size.
@@ -131,6 +136,9 @@ func (m *weightMeter) weighAPIServer(ctx context.Context, l *weightLoads) apiser
 	w.InitialEvent = lineThrough(initialEvent(weighedServices, weighedServiceCount), initialEvent(variedPods, weighedPodCount))
 	w.SkippedObject = hundredths(perObject(requestRound, l.streamNoService, closedWatch, weighedServiceCount))
 	w.ListedObject = hundredths(perObject(listRound, l.listAll, 2*w.List, weighedServiceCount+weighedPodCount))
+	w.ScannedByList = hundredths(perObject(scanRound, l.listEventsOfPod, w.List, scannedEvents))
+	w.ScannedByWatch = hundredths(perObject(scanRound, l.startWatchOfEvents, closedWatch, scannedEvents))
+	w.DecodedByWatch = hundredths(m.weighDecodedEvent(ctx, l))
 	w.Delivery = m.weighDeliveries(ctx, l, l, m.apiserverTime)
 	w.CompressedDelivery = m.weighCompressedDeliveries(ctx, l, w.OtherWrite)
 	// These come last, since they enlarge the heap.
@@ -163,6 +171,7 @@ func (m *weightMeter) weighWeir(ctx context.Context, b *testbed) (weirWeights, e
 	w := weirWeights{
 		IdleSecond: hundredths(idleCores * 1e6), IdleRequests: hundredths(idleRequests),
 		Watch: hundredths(each(requestRound, l.streamOnePod)), PassedRequest: hundredths(each(requestRound, l.createEvent)),
+		Change: hundredths(each(requestRound, direct.changeSlice(1))), Connection: hundredths(each(checkRound, l.checkAsForwarder)),
 	}
 	w.InitialEvent = hundredths((each(listRound, l.streamAll(weighedServices)) - w.Watch) / weighedServiceCount)
 	w.Delivery = m.weighDeliveries(ctx, direct, l, weirTime)
