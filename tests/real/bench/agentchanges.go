@@ -118,7 +118,7 @@ func (r *agentsRun) deliverChanges(ctx context.Context, side clusterSide, writeC
 	round := r.changesRound()
 	deliveries := int64(round.changes * len(r.tokens))
 	var writes map[string][]time.Time
-	m, err := r.cluster.Measure(func() error {
+	m, err := r.scraper.measure(ctx, scrapedRow{len(r.tokens), "agent-changes", side.name}, func() error {
 		var group errgroup.Group
 		if side.setup != kubemark.Direct {
 			group.Go(func() error { return r.checkFleetIsLight(ctx, time.Duration(round.changes)*round.interval) })

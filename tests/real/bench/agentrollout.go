@@ -67,11 +67,11 @@ func (r *agentsRun) startCaches(ctx context.Context) error {
 }
 
 // measureWithWrites lets pods come and go for as long as the load runs.
-func (r *agentsRun) measureWithWrites(ctx context.Context, load func() error) (*kubemark.Measurement, error) {
+func (r *agentsRun) measureWithWrites(ctx context.Context, row scrapedRow, load func() error) (*kubemark.Measurement, error) {
 	if err := sleep(ctx, settleTime); err != nil {
 		return nil, err
 	}
-	return r.cluster.Measure(func() error {
+	return r.scraper.measure(ctx, row, func() error {
 		var isOver atomic.Bool
 		var writer errgroup.Group
 		writer.Go(func() error {
@@ -90,7 +90,11 @@ func (r *agentsRun) restartStandIns(ctx context.Context, side clusterSide, recor
 	fleet, count := newStandIns(), r.cluster.Nodes
 	var mu sync.Mutex
 	var waits latencies
-	m, err := r.measureWithWrites(ctx, func() error {
+	load, scraped := agentRolloutLoad, scrapedRow{count, "agent-rollout", side.name}
+	if recording == cilium.StreamingLists {
+		load, scraped.load = streamingLoad, "agent-rollout-streaming"
+	}
+	m, err := r.measureWithWrites(ctx, scraped, func() error {
 		return sendOpenLoop(ctx, sliceRound{count, agentInterval}.offsets(), func(node int, due time.Time) {
 			if err := fleet.start(ctx, node, r.cluster.AgentEndpoint(node), r.tokens[node], recording.Requests(cilium.NodeName(node))); err != nil {
 				fleet.fail(err)
@@ -108,11 +112,7 @@ func (r *agentsRun) restartStandIns(ctx context.Context, side clusterSide, recor
 	if err := errors.Join(err, fleet.err()); err != nil {
 		return err
 	}
-	row := agentsRow{load: agentRolloutLoad, side: side.name, agents: count, measured: m, waits: waits}
-	if recording == cilium.StreamingLists {
-		row.load = streamingLoad
-	}
-	row = r.addRow(row, writeCores)
+	row := r.addRow(agentsRow{load: load, side: side.name, agents: count, measured: m, waits: waits}, writeCores)
 	r.checkSources(side, fleet)
 	if direct, isMeasured := r.directRow(row.load); isMeasured && side.setup != kubemark.Direct {
 		goal := direct.apiserver() / 20
@@ -125,7 +125,7 @@ func (r *agentsRun) restartStandIns(ctx context.Context, side clusterSide, recor
 func (r *agentsRun) restartRealAgents(ctx context.Context, side clusterSide, writeCores float64) error {
 	standIns, count := r.rows[len(r.rows)-1], scale(r.settings, realAgents)
 	var waits latencies
-	m, err := r.measureWithWrites(ctx, func() error {
+	m, err := r.measureWithWrites(ctx, scrapedRow{count, "agent-rollout-real", side.name}, func() error {
 		for node := range count {
 			began := time.Now()
 			agent, err := r.plugin.StartAgent(ctx, node, r.cluster.AgentEndpoint(node))

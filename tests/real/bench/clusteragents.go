@@ -39,6 +39,7 @@ var agentsShape = cilium.Shape{Nodes: restartingAgents, Identities: 500, Endpoin
 type agentsRun struct {
 	settings
 	cluster *kubemark.Cluster
+	scraper scraper
 	plugin  *cilium.Installation
 	pods    *podChurn
 	tokens  []string // by node
@@ -73,7 +74,7 @@ func runAgentLoad(ctx context.Context, s settings, plan clusterPlan) error {
 		return err
 	}
 	fmt.Printf("The logs of the agents' cluster are in %s.\n", c.Plane.Dir)
-	r := &agentsRun{settings: s, cluster: c}
+	r := &agentsRun{settings: s, cluster: c, scraper: scraper{c, plan.scrapes}}
 	if err := r.install(ctx, plan); err != nil {
 		return err
 	}

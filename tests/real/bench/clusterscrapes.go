@@ -14,25 +14,41 @@ import (
 	"weir.dev/tests/real/internal/kubemark"
 )
 
-// measure runs a phase. With CLUSTER_SCRAPES, it also saves the apiserver's metrics from before and after the metered interval, and
-// the phase's costs. A file that cannot be saved fails the benchmark at its end.
-func (t *clusterTurn) measure(ctx context.Context, phase string, load func() error) (*kubemark.Measurement, error) {
-	if t.plan.scrapes == "" {
-		return t.cluster.Measure(load)
+// scrapedRow names the files and the line of costs of one measurement.
+type scrapedRow struct {
+	// size is the number of nodes or agents.
+	size       int
+	load, side string
+}
+
+// scraper saves to the directory of CLUSTER_SCRAPES, or nothing if that is "".
+type scraper struct {
+	cluster   *kubemark.Cluster
+	directory string
+}
+
+// measure runs a load, and saves its costs and the apiserver's metrics from before and after the metered interval.
+func (s scraper) measure(ctx context.Context, row scrapedRow, load func() error) (*kubemark.Measurement, error) {
+	if s.directory == "" {
+		return s.cluster.Measure(load)
 	}
-	errBefore := t.saveScrape(ctx, phase, "before")
-	m, err := t.cluster.Measure(load)
+	errBefore := s.saveScrape(ctx, row, "before")
+	m, err := s.cluster.Measure(load)
 	if err != nil {
 		return nil, err
 	}
-	if err := errors.Join(errBefore, t.saveScrape(ctx, phase, "after"), t.saveCosts(phase, m)); err != nil {
-		t.fail(fmt.Errorf("%s: CLUSTER_SCRAPES: %w", phase, err))
+	if err := errors.Join(errBefore, s.saveScrape(ctx, row, "after"), s.saveCosts(row, m)); err != nil {
+		return nil, fmt.Errorf("CLUSTER_SCRAPES: %w", err)
 	}
 	return m, nil
 }
 
-func (t *clusterTurn) saveScrape(ctx context.Context, phase, moment string) error {
-	text, err := t.cluster.Admin.CoreV1().RESTClient().Get().AbsPath("/metrics").SetHeader("Accept", "text/plain").DoRaw(ctx)
+func (t *clusterTurn) measure(ctx context.Context, phase string, load func() error) (*kubemark.Measurement, error) {
+	return scraper{t.cluster, t.plan.scrapes}.measure(ctx, scrapedRow{t.size, phase, t.side.name}, load)
+}
+
+func (s scraper) saveScrape(ctx context.Context, row scrapedRow, moment string) error {
+	text, err := s.cluster.Admin.CoreV1().RESTClient().Get().AbsPath("/metrics").SetHeader("Accept", "text/plain").DoRaw(ctx)
 	if err != nil {
 		return fmt.Errorf("read /metrics: %w", err)
 	}
@@ -42,18 +58,18 @@ func (t *clusterTurn) saveScrape(ctx context.Context, phase, moment string) erro
 	if err := errors.Join(err, writer.Close()); err != nil {
 		return err
 	}
-	name := fmt.Sprintf("%d-%s-%s-%s.gz", t.size, phase, t.side.name, moment)
-	return os.WriteFile(filepath.Join(t.plan.scrapes, name), compressed.Bytes(), 0o644)
+	name := fmt.Sprintf("%d-%s-%s-%s.gz", row.size, row.load, row.side, moment)
+	return os.WriteFile(filepath.Join(s.directory, name), compressed.Bytes(), 0o644)
 }
 
-// saveCosts appends the size, the phase, the side, the seconds, and the CPU seconds of the apiserver and of weir.
-func (t *clusterTurn) saveCosts(phase string, m *kubemark.Measurement) error {
-	file, err := os.OpenFile(filepath.Join(t.plan.scrapes, "costs.tsv"), os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o644)
+// saveCosts appends the size, the load, the side, the seconds, and the CPU seconds of the apiserver and of weir.
+func (s scraper) saveCosts(row scrapedRow, m *kubemark.Measurement) error {
+	file, err := os.OpenFile(filepath.Join(s.directory, "costs.tsv"), os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o644)
 	if err != nil {
 		return err
 	}
 	_, err = fmt.Fprintf(file, "%d\t%s\t%s\t%.3f\t%.3f\t%.3f\n",
-		t.size, phase, t.side.name, m.Elapsed.Seconds(), m.CPU[kubemark.APIServer].Seconds(), m.CPU[kubemark.Weir].Seconds())
+		row.size, row.load, row.side, m.Elapsed.Seconds(), m.CPU[kubemark.APIServer].Seconds(), m.CPU[kubemark.Weir].Seconds())
 	return errors.Join(err, file.Close())
 }
 
