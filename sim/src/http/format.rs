@@ -8,7 +8,7 @@ use weir_core::query::Query;
 use weir_core::status::Details;
 use weir_core::{ResourceVersion, Status};
 
-use super::table::{self, Included};
+use super::table::{self, Included, Printer};
 use crate::catalog::ResourceInfo;
 use crate::json::{Node, object};
 use crate::object::Object;
@@ -32,8 +32,8 @@ pub(crate) enum View {
     Metadata,
     /// `PartialObjectMetadataList`, for a list.
     MetadataList,
-    /// A Table, for pods.
-    Table(Included),
+    /// A Table.
+    Table(Printer, Included),
 }
 
 /// How JSON is laid out.
@@ -55,7 +55,8 @@ impl ResponseFormat {
     /// The default format, for errors before negotiation and for responses with no other representation.
     pub(crate) fn plain(headers: &HeaderMap, query: &Query) -> Self {
         let layout = layout(headers, query);
-        let accepts_json = clauses(headers).is_none_or(|all| all.iter().any(|c| c.view == Some(View::Whole)));
+        let accepts_json =
+            clauses(headers).is_none_or(|all| all.iter().any(|c| c.view == Some(Requested::Whole)));
         let errors = if accepts_json { layout } else { Layout::Pretty };
         Self { view: View::Whole, layout, errors }
     }
@@ -72,12 +73,13 @@ impl ResponseFormat {
             let status = Status::new(406, "NotAcceptable", NOT_ROUTED);
             return Err(Status { details: Some(Details::default()), ..status });
         }
+        let has_objects = query.get("includeObject") == Some("Object");
+        let included = if has_objects { Included::Object } else { Included::Metadata };
         let view = clauses.iter().find_map(|clause| match clause.view? {
-            View::Table(_) if &*info.gvr.resource != "pods" => None,
-            View::Table(_) if query.get("includeObject") == Some("Object") => {
-                Some(View::Table(Included::Object))
-            }
-            view => Some(view),
+            Requested::Whole => Some(View::Whole),
+            Requested::Metadata => Some(View::Metadata),
+            Requested::MetadataList => Some(View::MetadataList),
+            Requested::Table => Printer::of(info).map(|printer| View::Table(printer, included)),
         });
         let view = view.ok_or_else(|| Status::new(406, "NotAcceptable", NOT_ACCEPTABLE))?;
         Ok(Self { view, ..plain })
@@ -94,8 +96,8 @@ impl ResponseFormat {
             (View::Whole, Layout::Compact) => format!("{}\n", String::from_utf8_lossy(object.bytes())),
             (View::Whole, Layout::Pretty) => object.tree().to_pretty(),
             (View::Metadata | View::MetadataList, layout) => layout.text(&object.metadata_only()),
-            (View::Table(included), layout) => {
-                layout.text(&table::of_one(&object.tree(), included.of(object)))
+            (View::Table(printer, included), layout) => {
+                layout.text(&table::of_one(printer, &object.tree(), included.of(object)))
             }
         }
     }
@@ -105,12 +107,12 @@ impl ResponseFormat {
         let text = match self.view {
             View::Whole => whole_list(info, page),
             View::Metadata | View::MetadataList => metadata_list(page).to_text(),
-            View::Table(included) => {
-                let rows = page.items.iter().map(|pod| table::row(&pod.tree(), included.of(pod)));
+            View::Table(printer, included) => {
+                let rows = page.items.iter().map(|item| table::row(printer, &item.tree(), included.of(item)));
                 // In a Table, the newer release has another column instead.
                 let mut metadata = list_metadata(page);
                 metadata.remove("summary");
-                table::table(metadata, rows.collect(), page.has_unknown_fields).to_text()
+                table::table(printer, metadata, rows.collect(), page.has_unknown_fields).to_text()
             }
         };
         match self.layout {
@@ -140,7 +142,7 @@ impl ResponseFormat {
         ]);
         match self.view {
             View::Metadata | View::MetadataList => partial.to_text(),
-            View::Table(_) => table::of_one(&partial, partial.clone()).to_text(),
+            View::Table(printer, _) => table::of_one(printer, &partial, partial.clone()).to_text(),
             View::Whole if info.is_custom() => {
                 metadata.sort_deep();
                 object([("apiVersion", api_version), ("kind", kind), ("metadata", metadata)]).to_text()
@@ -159,7 +161,9 @@ impl ResponseFormat {
         match self.view {
             View::Whole => String::from_utf8_lossy(object.bytes()).into_owned(),
             View::Metadata | View::MetadataList => object.metadata_only().to_text(),
-            View::Table(included) => table::of_one(&object.tree(), included.of(object)).to_text(),
+            View::Table(printer, included) => {
+                table::of_one(printer, &object.tree(), included.of(object)).to_text()
+            }
         }
     }
 }
@@ -288,7 +292,16 @@ struct Clause {
     quality: f32,
     /// Whether the router for built-in resources accepts the media type. It rejects `application/*`.
     is_routed: bool,
-    view: Option<View>,
+    view: Option<Requested>,
+}
+
+/// The [`View`] that a clause asks for, whatever the resource.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Requested {
+    Whole,
+    Metadata,
+    MetadataList,
+    Table,
 }
 
 /// The clauses of the first `Accept` header, by descending quality. `None` if it is absent or empty.
@@ -308,10 +321,10 @@ impl Clause {
         let is_json = ["application/json", "application/*", "*/*"].contains(&media_type);
         let is_meta = parameter("g") == Some("meta.k8s.io") && parameter("v") == Some("v1");
         let view = match parameter("as") {
-            None => Some(View::Whole),
-            Some("PartialObjectMetadata") if is_meta => Some(View::Metadata),
-            Some("PartialObjectMetadataList") if is_meta => Some(View::MetadataList),
-            Some("Table") if is_meta => Some(View::Table(Included::Metadata)),
+            None => Some(Requested::Whole),
+            Some("PartialObjectMetadata") if is_meta => Some(Requested::Metadata),
+            Some("PartialObjectMetadataList") if is_meta => Some(Requested::MetadataList),
+            Some("Table") if is_meta => Some(Requested::Table),
             Some(_) => None,
         };
         let known = ["application/json", "application/yaml", "application/vnd.kubernetes.protobuf", "*/*"];

@@ -1,15 +1,12 @@
-//! Tables of pods, with kube-apiserver's columns and simplified cells.
+//! Tables, with kube-apiserver's columns and simplified cells.
 //!
 //! Every watch event repeats the columns.
 
-use crate::clock::wall_time;
+mod printers;
+
+pub(super) use self::printers::Printer;
 use crate::json::{Node, object};
 use crate::object::Object;
-
-/// The columns, of which `kubectl get` shows the first [`NARROW_COLUMNS`].
-const COLUMNS: [&str; 9] =
-    ["Name", "Ready", "Status", "Restarts", "Age", "IP", "Node", "Nominated Node", "Readiness Gates"];
-const NARROW_COLUMNS: usize = 5;
 
 /// The part of its object that a row includes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,15 +16,16 @@ pub(crate) enum Included {
 }
 
 /// A Table of these rows. With `has_new_column` it is that of a newer release, whose cells stay empty.
-pub(super) fn table(metadata: Node, rows: Vec<Node>, has_new_column: bool) -> Node {
-    let names = COLUMNS.into_iter().chain(has_new_column.then_some("Last Seen"));
+pub(super) fn table(printer: Printer, metadata: Node, rows: Vec<Node>, has_new_column: bool) -> Node {
+    let names =
+        printer.columns().iter().map(|column| column.name).chain(has_new_column.then_some("Last Seen"));
     let columns = names.enumerate().map(|(index, name)| {
         object([
             ("name", Node::from(name)),
             ("type", Node::from("string")),
             ("format", Node::from(if index == 0 { "name" } else { "" })),
             ("description", Node::from("")),
-            ("priority", Node::from(u64::from(index >= NARROW_COLUMNS))),
+            ("priority", Node::from(u64::from(index >= printer.narrow_columns()))),
         ])
     });
     object([
@@ -39,43 +37,24 @@ pub(super) fn table(metadata: Node, rows: Vec<Node>, has_new_column: bool) -> No
     ])
 }
 
-/// The Table of a get or a watch event, around the row of `pod`.
-pub(super) fn of_one(pod: &Node, included: Node) -> Node {
-    let version = pod.text_at(&["metadata", "resourceVersion"]).unwrap_or_default();
-    table(object([("resourceVersion", Node::from(version))]), vec![row(pod, included)], false)
+/// The Table of a get or a watch event, around the row of `item`.
+pub(super) fn of_one(printer: Printer, item: &Node, included: Node) -> Node {
+    let version = item.text_at(&["metadata", "resourceVersion"]).unwrap_or_default();
+    let metadata = object([("resourceVersion", Node::from(version))]);
+    table(printer, metadata, vec![row(printer, item, included)], false)
 }
 
-/// The row of `pod`, with `included` as its object.
-pub(super) fn row(pod: &Node, included: Node) -> Node {
-    let text = |path: &[&str]| pod.text_at(path).unwrap_or("<none>").to_owned();
-    let elements = |path: &[&str]| pod.at(path).map_or_default(Node::elements);
-    let statuses = elements(&["status", "containerStatuses"]);
-    let ready = statuses.iter().filter(|status| status.get("ready") == Some(&Node::Bool(true))).count();
-    let restarts = statuses.iter().filter_map(|status| match status.get("restartCount")? {
-        Node::Number(count) => count.as_u64(),
-        _ => None,
-    });
-    let created = pod.text_at(&["metadata", "creationTimestamp"]);
-    let age = created.and_then(|created| weir_core::age(created, wall_time()));
-    let cells = [
-        text(&["metadata", "name"]),
-        format!("{ready}/{}", elements(&["spec", "containers"]).len()),
-        text(&["status", "phase"]),
-        restarts.fold(0, u64::saturating_add).to_string(),
-        age.unwrap_or_else(|| "<unknown>".to_owned()),
-        text(&["status", "podIP"]),
-        text(&["spec", "nodeName"]),
-        text(&["status", "nominatedNodeName"]),
-        "<none>".to_owned(),
-    ];
-    object([("cells", Node::Array(cells.map(Node::from).into())), ("object", included)])
+/// The row of `item`, with `included` as its object.
+pub(super) fn row(printer: Printer, item: &Node, included: Node) -> Node {
+    let cells = printer.columns().iter().map(|column| Node::from((column.cell)(item)));
+    object([("cells", Node::Array(cells.collect())), ("object", included)])
 }
 
 impl Included {
-    pub(super) fn of(self, pod: &Object) -> Node {
+    pub(super) fn of(self, item: &Object) -> Node {
         match self {
-            Self::Metadata => pod.metadata_only(),
-            Self::Object => pod.tree(),
+            Self::Metadata => item.metadata_only(),
+            Self::Object => item.tree(),
         }
     }
 }

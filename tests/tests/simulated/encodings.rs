@@ -44,6 +44,7 @@ async fn ng01_other_encodings_match_upstream() {
     for accept in [
         "application/json;as=Table;v=v1;g=meta.k8s.io,application/json;as=Table;v=v1beta1;g=meta.k8s.io,application/json",
         "application/json;as=Table;v=v1;g=meta.k8s.io",
+        "application/json;as=Table;v=v1beta1;g=meta.k8s.io",
         "application/vnd.kubernetes.protobuf",
         "application/vnd.kubernetes.protobuf,application/json",
         "application/yaml",
@@ -55,9 +56,9 @@ async fn ng01_other_encodings_match_upstream() {
         "text/html",
         "application/json;q=0.1,application/yaml",
     ] {
-        // Only custom resources are compared for protobuf. The others would be mirrored, and the simulator
-        // cannot encode them.
-        let applies = |path: &&String| !accept.contains("protobuf") || path.starts_with("/apis/metering");
+        // Only custom resources are compared for protobuf and for Tables of v1. The others would be mirrored.
+        let is_mirrored = accept.contains("protobuf") || accept.contains("as=Table;v=v1;");
+        let applies = |path: &&String| !is_mirrored || path.starts_with("/apis/metering");
         let requested: Vec<_> = paths.iter().filter(applies).collect();
         let responses = join_all(requested.iter().map(|path| both(&world, accept, path))).await;
         for (path, (ours, theirs)) in requested.iter().zip(responses) {
