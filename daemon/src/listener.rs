@@ -175,7 +175,10 @@ impl Listener {
         loop {
             match listener.accept().await {
                 Ok((stream, peer)) => match self.options.apply(&stream) {
-                    Ok(()) => return (stream, peer),
+                    Ok(()) => {
+                        Retried::Accept.succeeded(self.address);
+                        return (stream, peer);
+                    }
                     Err(error) => debug!(%peer, %error, "cannot set socket options; dropping the connection"),
                 },
                 Err(error) if is_connection_error(&error) => {

@@ -218,6 +218,7 @@ where
             }
         };
         if contents == current.load().contents {
+            Retried::Certificates.succeeded(files.name);
             self.last_poll = PollResult::UpToDate;
             self.metrics.set_stale(files.name, false);
             return;
@@ -229,6 +230,7 @@ where
         match build(&contents) {
             Ok(value) => {
                 current.store(Arc::new(Built { contents, value: Arc::new(value) }));
+                Retried::Certificates.succeeded(files.name);
                 info!(files = files.name, "reloaded certificates");
                 self.last_poll = PollResult::UpToDate;
                 self.metrics.record_success(files.name);

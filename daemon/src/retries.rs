@@ -1,7 +1,8 @@
 //! Shows the operations that keep failing: in `weir status`, in `weir_retry_seconds` and in the log.
 //!
-//! A loop reports only its failures, and a streak ends when they stop. So an operation that works for a moment
-//! between failures shows too. Like the log, the table belongs to the process.
+//! A streak ends when its failures stop, so an operation that works for a moment between failures shows too. A success
+//! only marks the streak as recovered, which tells a past fault from a present one. Like the log, the table belongs to
+//! the process.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -63,6 +64,8 @@ pub struct Streak {
     pub duration: Duration,
     /// The time of the last.
     pub last: Instant,
+    /// Whether the operation has succeeded since the last.
+    pub has_recovered: bool,
     ends: Instant,
     warn_after: Duration,
 }
@@ -105,9 +108,21 @@ impl Retried {
         }
     }
 
+    /// Records a success.
+    pub fn succeeded(self, subject: impl Display) {
+        STREAKS.lock().recover(self, subject, Instant::now());
+    }
+
     /// The current streaks, by subject.
     pub fn streaks(self) -> BTreeMap<String, Streak> {
         STREAKS.lock().of(self, Instant::now()).clone()
+    }
+}
+
+impl Streak {
+    /// Whether the log has a warning with an error of this streak.
+    pub fn is_logged(&self) -> bool {
+        self.duration >= FIRST_WARNING
     }
 }
 
@@ -116,6 +131,16 @@ impl Streaks {
         let streaks = self.0.entry(operation).or_default();
         streaks.retain(|_, streak| now < streak.ends);
         streaks
+    }
+
+    fn recover(&mut self, operation: Retried, subject: impl Display, now: Instant) {
+        let streaks = self.of(operation, now);
+        // Nearly every success follows another one, and need not format its subject.
+        if !streaks.is_empty()
+            && let Some(streak) = streaks.get_mut(&subject.to_string())
+        {
+            streak.has_recovered = true;
+        }
     }
 
     /// Returns the streak's duration if a warning is due.
@@ -130,10 +155,17 @@ impl Streaks {
         if streaks.len() >= MAX_SUBJECTS && !streaks.contains_key(&subject) {
             return None;
         }
-        let new =
-            Streak { failures: 0, duration: Duration::ZERO, last: now, ends: now, warn_after: FIRST_WARNING };
+        let new = Streak {
+            failures: 0,
+            duration: Duration::ZERO,
+            last: now,
+            has_recovered: false,
+            ends: now,
+            warn_after: FIRST_WARNING,
+        };
         let streak = streaks.entry(subject).or_insert(new);
         streak.failures += 1;
+        streak.has_recovered = false;
         streak.duration += now - std::mem::replace(&mut streak.last, now);
         streak.ends = streak.ends.max(now + delay + QUIET_PERIOD);
         (streak.duration >= streak.warn_after).then(|| {
@@ -173,6 +205,35 @@ mod tests {
         assert_eq!(fail(20, 5 * MINUTE), None, "a new streak");
         assert_eq!(fail(26, Duration::ZERO), Some(6 * MINUTE), "it outlasts the delay");
         assert!(streaks.of(Retried::Feed, start + 28 * MINUTE).is_empty());
+    }
+
+    #[test]
+    fn a_success_marks_its_own_streak_until_the_next_failure() {
+        let mut streaks = Streaks(BTreeMap::new());
+        let now = Instant::now();
+        for subject in ["nodes", "pods"] {
+            streaks.record(Retried::Feed, subject.into(), Duration::ZERO, now);
+        }
+        streaks.recover(Retried::Dns, "nodes", now);
+        streaks.recover(Retried::Feed, "pods", now);
+        let feeds = streaks.of(Retried::Feed, now);
+        assert_eq!((feeds["nodes"].has_recovered, feeds["pods"].has_recovered), (false, true));
+
+        streaks.record(Retried::Feed, "pods".into(), Duration::ZERO, now + MINUTE);
+        let pods = streaks.of(Retried::Feed, now + MINUTE)["pods"];
+        assert_eq!((pods.has_recovered, pods.failures, pods.duration), (false, 2, MINUTE));
+    }
+
+    #[test]
+    fn a_streak_counts_as_logged_from_its_first_warning() {
+        let mut streaks = Streaks(BTreeMap::new());
+        let start = Instant::now();
+        let mut has_warned = false;
+        for now in (0..20).map(|step| start + step * MINUTE / 6) {
+            has_warned |= streaks.record(Retried::Feed, "pods".into(), Duration::ZERO, now).is_some();
+            assert_eq!(streaks.of(Retried::Feed, now)["pods"].is_logged(), has_warned);
+        }
+        assert!(has_warned);
     }
 
     #[test]

@@ -104,9 +104,15 @@ impl Refresher {
     /// Runs until it is dropped.
     pub async fn run(self) {
         let mut backoff = Backoff::cheap();
-        let mut has_failed = false;
+        let mut failing: Vec<&str> = Vec::new();
         loop {
             let failures = Box::pin(self.refresh()).await;
+            let has_failed = !failing.is_empty();
+            let failed_before =
+                std::mem::replace(&mut failing, failures.iter().map(|(subject, _)| *subject).collect());
+            for subject in failed_before.iter().filter(|subject| !failing.contains(*subject)) {
+                Retried::Routing.succeeded(subject);
+            }
             for (subject, error) in &failures {
                 let error: &(dyn Error + 'static) = &**error;
                 Retried::Routing.failed(subject, error);
@@ -118,8 +124,8 @@ impl Refresher {
                 info!("refreshed the routing of pods");
                 backoff.reset();
             }
-            has_failed = !failures.is_empty();
-            tokio::time::sleep(if has_failed { backoff.next_delay().min(INTERVAL) } else { INTERVAL }).await;
+            let delay = if failing.is_empty() { INTERVAL } else { backoff.next_delay().min(INTERVAL) };
+            tokio::time::sleep(delay).await;
         }
     }
 

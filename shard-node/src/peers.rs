@@ -332,7 +332,10 @@ impl PeerNodes {
 
     async fn poll(&self, address: NodeAddress, poll: WindowPoll) {
         match self.request_windows(&address, poll.to_request()).await {
-            Ok(windows) => self.liveness.lock().on_response(&address, windows),
+            Ok(windows) => {
+                Retried::ShardNode.succeeded(&address);
+                self.liveness.lock().on_response(&address, windows);
+            }
             Err(error) => {
                 Retried::ShardNode.failed(&address, &error);
                 let was_up = self.liveness.lock().on_failure(&address);

@@ -127,6 +127,7 @@ impl Endpoint {
 
     pub(crate) fn record_connected(&self) {
         if let Some(failures) = self.record(Event::Connected).dial_failures {
+            Retried::Apiserver.succeeded(self.name());
             info!(instance = self.name(), failures = failures.count, "instance can be reached again");
         }
     }

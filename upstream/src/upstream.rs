@@ -426,7 +426,10 @@ fn targets_of(settings: &Settings, urls: &[Uri]) -> Result<(Option<Target>, Vec<
 
 async fn resolve_instances(server: &Target) -> Option<Vec<Target>> {
     match server.resolve().await {
-        Ok(addresses) => Some(server.clone().split_by_address(&addresses)),
+        Ok(addresses) => {
+            Retried::Dns.succeeded(&server.host);
+            Some(server.clone().split_by_address(&addresses))
+        }
         Err(error) => {
             Retried::Dns.failed(&server.host, &error);
             warn!(host = server.host, %error, "cannot resolve upstream");

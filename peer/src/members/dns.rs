@@ -92,6 +92,7 @@ pub(super) async fn poll<R: Resolve>(
         };
         match found {
             Ok(found) => {
+                Retried::Dns.succeeded(&name);
                 if state.update(LookupState::Succeeding) {
                     info!(%name, "DNS lookup of the shard nodes succeeded again");
                 }

@@ -186,7 +186,10 @@ impl Source {
             Retried::Audit.failed(sink, error);
         }
         match written {
-            Ok(()) if !was_up => info!(sink, "audit sink has recovered"),
+            Ok(()) if !was_up => {
+                Retried::Audit.succeeded(sink);
+                info!(sink, "audit sink has recovered");
+            }
             Err(error) if was_up => {
                 warn!(sink, error, "cannot write audit events; passing audited reads through");
             }

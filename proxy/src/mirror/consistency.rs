@@ -158,7 +158,10 @@ impl<'a> ConsistencyChecker<'a> {
             result = result.max(self.check(&sample).await);
         }
         match result {
-            CheckResult::Equal => self.suspension.on_success(),
+            CheckResult::Equal => {
+                Retried::Comparison.succeeded(&self.mirror.spec().id);
+                self.suspension.on_success();
+            }
             // etcd has compacted the position of a quiet mirror of Events, which lists again at its watch's renewal.
             CheckResult::Unknown if !self.mirror.kind_facts().has_watch_cache => {}
             CheckResult::Unknown => {
@@ -251,6 +254,7 @@ impl<'a> ConsistencyChecker<'a> {
         loop {
             polls.tick().await;
             if self.mirror.shards().oldest_history() > Some(history) {
+                Retried::Comparison.succeeded(&self.mirror.spec().id);
                 return;
             }
             let error = std::io::Error::other("the mirror has not been rebuilt");

@@ -227,6 +227,11 @@ impl Mirrors {
             let _ = facts.wait_for(Option::is_some).await;
             let _ = mirror.fanout().frontier().wait_for(|frontier| !frontier.is_zero()).await;
             info!(resource = %entry.id.resource, "mirror ready");
+            if entry.is_configured.load(Ordering::Relaxed) {
+                Retried::MirrorStart.succeeded(&entry.id);
+            } else {
+                Retried::MirrorStart.succeeded("other");
+            }
             let gap = mirror.open_gap().map(Box::pin);
             entry.state.send_replace(MirrorState::Ready(mirror.clone()));
             OptionFuture::from(gap).await;

@@ -77,6 +77,7 @@ impl Watcher {
             None => {
                 tokio::time::sleep(self.delay).await;
                 let body = self.request().await?;
+                Retried::Feed.succeeded(&self.object.mirror);
                 self.open.insert((body, EventBuffer::new(Format::Json)))
             }
         };

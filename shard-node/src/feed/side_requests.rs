@@ -272,6 +272,7 @@ impl SideRequests {
             Ok(Some(statement)) => {
                 backfill.has_advanced |= statement.to() > statement.after();
                 if self.context.feed.update_ring(|ring| ring.push_backfill(statement)) {
+                    Retried::Feed.succeeded(&self.context.spec.id);
                     self.backfill = None;
                 }
                 return Ok(());
@@ -306,6 +307,7 @@ impl SideRequests {
         match result {
             Ok(ListSummary { revision: at, objects }) => {
                 info!(resource = %self.context.spec.id.resource, %at, objects, "listed for late subscribers");
+                Retried::Feed.succeeded(&self.context.spec.id);
                 Ok(())
             }
             Err(error) => {
@@ -318,7 +320,10 @@ impl SideRequests {
     fn on_revision_check(&mut self, result: Result<ResourceVersion, ReadError>) -> Result<(), ReadError> {
         self.revision_check = None;
         match result {
-            Ok(revision) => self.context.feed.update_ring(|ring| ring.confirm_revision(revision)),
+            Ok(revision) => {
+                Retried::Feed.succeeded(&self.context.spec.id);
+                self.context.feed.update_ring(|ring| ring.confirm_revision(revision));
+            }
             Err(error @ ReadError::RevisionRegressed { .. }) => return Err(error),
             Err(error) => self.back_off("revision check", error)?,
         }

@@ -35,7 +35,10 @@ impl StartupRetries {
     ) -> Result<T, DiscoveryError> {
         loop {
             match attempt().await {
-                Ok(value) => return Ok(value),
+                Ok(value) => {
+                    Retried::MirrorStart.succeeded(resource);
+                    return Ok(value);
+                }
                 Err(error) if error.is_definitive() => return Err(error),
                 Err(error) if error.is_forbidden() => {
                     if self.forbidden_since.get_or_insert_with(Instant::now).elapsed() >= FORBIDDEN_GRACE {

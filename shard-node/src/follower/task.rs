@@ -278,7 +278,10 @@ impl FeedFollower {
                     Ok(stream) if self.has_different_spec(&stream.spec) => {
                         return Err(UnmirroredReason::NotServed);
                     }
-                    Ok(stream) => return Ok(stream),
+                    Ok(stream) => {
+                        Retried::Feed.succeeded(self.retry_subject());
+                        return Ok(stream);
+                    }
                     Err(FollowError::Unmirrored(reason)) if self.is_spec_unknown() => return Err(reason),
                     Err(error) => {
                         self.record_failure(&error);
@@ -300,9 +303,12 @@ impl FeedFollower {
     }
 
     fn record_failure(&self, error: &(dyn std::error::Error + 'static)) {
-        // A client may have invented a resource that no feed has described.
-        let subject = if self.is_spec_unknown() { "other".to_owned() } else { self.mirror.to_string() };
-        Retried::Feed.failed(subject, error);
+        Retried::Feed.failed(self.retry_subject(), error);
+    }
+
+    /// A client may have invented a resource that no feed has described.
+    fn retry_subject(&self) -> String {
+        if self.is_spec_unknown() { "other".to_owned() } else { self.mirror.to_string() }
     }
 
     /// The nodes to try now, in order.

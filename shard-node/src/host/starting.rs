@@ -79,7 +79,8 @@ impl Host {
                 Some(Refusal::ByFeeds(UnmirroredReason::NotServed)) if if_absent == IfAbsent::Skip => return,
                 Some(Refusal::ByFeeds(reason)) => reason == UnmirroredReason::Forbidden,
                 None if !is_settled => false,
-                None | Some(Refusal::MemoryLimit | Refusal::Excluded) => return,
+                None => return Retried::MirrorStart.succeeded(&id),
+                Some(Refusal::MemoryLimit | Refusal::Excluded) => return,
             };
             if is_forbidden && was_forbidden {
                 let error = FeedStartError::Unmirrored(UnmirroredReason::Forbidden);

@@ -122,6 +122,7 @@ impl Reloader {
             Ok(credentials) => {
                 debug!(?cause, generation = credentials.generation, "reloaded the credentials");
                 self.current.store(Arc::new(credentials));
+                Retried::Credentials.succeeded("files");
             }
             Err(error) => {
                 Retried::Credentials.failed("files", &error);
@@ -150,7 +151,10 @@ impl Reloader {
                 Retried::Credentials.failed("kubeconfig", &std::io::Error::other("its user is not defined"));
                 warn!("the context's user is no longer defined; keeping the kubeconfig's last content");
             }
-            Ok((_, settings)) => self.settings = settings,
+            Ok((_, settings)) => {
+                Retried::Credentials.succeeded("kubeconfig");
+                self.settings = settings;
+            }
             Err(_) if was_unreadable => {}
             Err(error) => {
                 warn!(error = &error as &dyn Error, "cannot reload the kubeconfig; keeping its last content");
@@ -168,6 +172,7 @@ impl Reloader {
             Ok(credential) => {
                 self.plugin_due = refresh_time(&credential);
                 self.plugin = Some(credential);
+                Retried::Credentials.succeeded("plugin");
             }
             Err(error) => {
                 warn!(

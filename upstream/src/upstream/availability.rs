@@ -150,6 +150,8 @@ fn record(instance: &Instance, response: Option<&Response<Bytes>>) -> Readiness 
     let state = Readiness::of(response);
     if state == Readiness::NotReady {
         Retried::Apiserver.failed(instance.name(), &std::io::Error::other("the instance is not ready"));
+    } else if state == Readiness::Ready {
+        Retried::Apiserver.succeeded(instance.name());
     }
     match (before, state) {
         (Readiness::Ready, Readiness::NotReady) => warn!(instance = instance.name(), "instance is not ready"),

@@ -140,6 +140,7 @@ impl Discovery {
         match Box::pin(self.read(upstream)).await {
             Ok(addresses) => {
                 self.is_failing = false;
+                Retried::Dns.succeeded("default/kubernetes");
                 self.set_candidates(upstream, addresses);
             }
             // A starting apiserver forbids everything until it has loaded its RBAC rules.

@@ -178,6 +178,7 @@ impl PodReader {
             let newest = Box::pin(mirror.feed().newest(probe == Probe::CatchUp));
             if let Ok(Some(revision)) = timeout(PROBE_TIMEOUT, newest).await {
                 self.local.pods_mut().freshness.record_probe(revision, sent_at);
+                Retried::Authorization.succeeded("pods");
                 *self.healthy_at.lock() = Instant::now();
                 backoff.reset();
             } else {
@@ -227,6 +228,7 @@ impl PodReader {
         }
         self.revoke_tokens_without_pod(&index);
         self.local.load_pods(index, Instant::now());
+        Retried::Authorization.succeeded("pods");
         loop {
             match follower.advance().await {
                 Next::Events(events) => {

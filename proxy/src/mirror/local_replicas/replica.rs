@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 use weir_core::{History, ResourceVersion, SlotSet, WindowBounds};
-use weir_daemon::{Lag, aligned_interval};
+use weir_daemon::{Lag, Retried, aligned_interval};
 use weir_shard_node::{PassiveError, PassiveFollower, PeerNodes, ShardCell};
 
 use crate::link::Link;
@@ -92,6 +92,7 @@ impl Replica {
         }
         let bytes = self.bytes();
         info!(resource = %self.mirror.spec().id, bytes, "local replica serves");
+        Retried::LocalReplica.succeeded(&self.mirror.spec().id);
         let is_behind = |cell: &ShardCell| position(cell) < self.furthest_node(&cell.slots());
         tokio::select! {
             error = follower.run(is_behind) => Err(error),

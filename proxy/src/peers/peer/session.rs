@@ -107,6 +107,7 @@ impl Peer {
                 Err(_) => return SessionError::NoWelcome,
             };
         *was_up = true;
+        Retried::ShardNode.succeeded(&self.address);
         info!(node = %self.address, slots = slots.len(), "session established");
         let mut polling = pin!(self.poll_reports(channel));
         loop {

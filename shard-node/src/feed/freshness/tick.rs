@@ -147,6 +147,7 @@ impl Tick {
         {
             Ok(revision) => {
                 debug!(path = self.path, %revision, "wrote a tick");
+                Retried::Feed.succeeded(&self.path);
                 Some(revision)
             }
             Err(error) => {

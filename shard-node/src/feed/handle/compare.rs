@@ -86,7 +86,11 @@ impl FeedHandle {
             if self.position() < Some(revision) {
                 self.catch_up().await;
             }
-            let error = match self.consistency.compare(&source, history, revision).await {
+            let compared = self.consistency.compare(&source, history, revision).await;
+            if compared.is_ok() {
+                Retried::Comparison.succeeded(resource);
+            }
+            let error = match compared {
                 Ok(Comparison { differing_replicas: 0, .. }) => {
                     info!(%resource, %revision, "mirror is equal to upstream after a break in contact");
                     return self.consistency.release_proofs();

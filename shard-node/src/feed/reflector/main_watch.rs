@@ -9,6 +9,7 @@ use tracing::{debug, info, warn};
 use weir_core::ResourceVersion;
 use weir_core::message::Change;
 use weir_core::statement::Statement;
+use weir_daemon::Retried;
 use weir_upstream::{Connection, Silence};
 
 use super::Reflector;
@@ -195,6 +196,7 @@ impl Reflector {
         after: ResourceVersion,
     ) {
         debug!(resource = %self.spec.id.resource, instance = instance.0, %after, "watching");
+        Retried::Feed.succeeded(&self.spec.id);
         self.feed.counters().watches.inc();
         self.feed.statements.store(0, Ordering::Relaxed);
         self.plan.on_served();

@@ -87,10 +87,13 @@ impl RbacReader {
                 if is_transient {
                     let error = std::io::Error::other(format!("no usable authorizers: {:?}", chain.reason));
                     Retried::Authorization.failed_with_delay("/flagz", &error, backoff.max_delay());
+                } else {
+                    Retried::Authorization.succeeded("/flagz");
                 }
                 sleep(if is_transient { backoff.next_delay() } else { UNAVAILABLE_BACKOFF }).await;
                 continue;
             };
+            Retried::Authorization.succeeded("/flagz");
             backoff.reset();
             until_instance_returns(events).await;
             self.local().set_chain(Chain::none(Reason::Unread));

@@ -66,6 +66,7 @@ impl RbacReader {
             let results =
                 join_all(inputs.into_iter().map(|input| self.probe(input, probe, connection))).await;
             let Some(error) = results.into_iter().find_map(Result::err) else {
+                Retried::Authorization.succeeded("RBAC probes");
                 failures = 0;
                 continue;
             };
