@@ -278,10 +278,11 @@ impl ConnectError {
             Self::Resolve { .. } => Some("check the host in the kubeconfig's server or in --upstream"),
             Self::Timeout { .. } => Some(
                 "check that the apiserver runs at the kubeconfig's server or --upstream, and proxy-url, HTTPS_PROXY and \
-                 NO_PROXY. If a gateway drops the large post-quantum TLS hello, set --upstream-tls-curve-preferences=29,23,24",
+                 NO_PROXY. If a gateway drops the large post-quantum TLS hello, weir's servers and its doctor need \
+                 --upstream-tls-curve-preferences=29,23,24",
             ),
             Self::Tls { source, .. } if !is_tls_error(source) => Some(
-                "if the apiserver runs, a gateway may drop the large post-quantum TLS hello; set \
+                "if the apiserver runs, a gateway may drop the large post-quantum TLS hello; weir's servers and its doctor then need \
                  --upstream-tls-curve-preferences=29,23,24",
             ),
             Self::Tcp { .. } => Some(
