@@ -15,8 +15,10 @@ use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
 
 use hyper::{body::Incoming, client::conn::http1};
 use tokio::time::Instant;
+use weir_core::GroupResource;
 use weir_core::SourceId;
 
+use crate::object_counts::ObjectCounter;
 use crate::{
     credentials::{Fingerprint, ReloadCause, TlsIdentity},
     error::{ConnectError, Retired, SendError},
@@ -144,6 +146,11 @@ impl Connection {
     /// The instance at the other end.
     pub fn instance(&self) -> &Arc<Instance> {
         &self.instance
+    }
+
+    /// The counter for the objects of a resource that this connection reads.
+    pub fn object_counter(&self, resource: GroupResource) -> Arc<ObjectCounter> {
+        self.instance.endpoint.requests.objects.of(resource)
     }
 
     /// The connection's purpose.

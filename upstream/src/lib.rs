@@ -37,6 +37,7 @@ mod kubeconfig;
 mod loopback_token;
 mod metrics;
 mod name_check;
+mod object_counts;
 mod plain_http;
 mod pool;
 mod replay_body;
@@ -59,6 +60,7 @@ pub use identity::ClientIdentity;
 pub use instance::{Instance, ShardSupport};
 pub use kubeconfig::Origin;
 pub use metrics::Purpose;
+pub use object_counts::{ObjectCounter, ObjectsRead};
 pub use request::RequestBody;
 
 pub use access::{ServerAccess, ServerRoute};

@@ -10,6 +10,7 @@ use prometheus_client::{
     metrics::{MetricType, counter::ConstCounter},
 };
 
+use crate::object_counts::ObjectCounts;
 use crate::sync::lock;
 
 /// The reason for a request to upstream. A request names it in its extensions. Without one, a forwarded
@@ -49,9 +50,13 @@ enum Outcome {
     Canceled,
 }
 
-/// The requests to all instances: at most 10 purposes × 65 outcomes.
+/// The requests to all instances, and the objects that weir's own have read.
 #[derive(Debug)]
-pub(crate) struct RequestCounts(Mutex<BTreeMap<(Purpose, Outcome), u64>>);
+pub(crate) struct RequestCounts {
+    /// At most 10 purposes × 65 outcomes.
+    by_outcome: Mutex<BTreeMap<(Purpose, Outcome), u64>>,
+    pub(crate) objects: ObjectCounts,
+}
 
 /// Counts one request when it is dropped.
 #[must_use = "dropping it counts the request as canceled"]
@@ -110,7 +115,7 @@ impl RequestCounts {
 
     /// The total of each purpose.
     pub(crate) fn by_purpose(&self) -> Vec<(Purpose, u64)> {
-        let counts = lock(&self.0);
+        let counts = lock(&self.by_outcome);
         let total = |purpose: Purpose| {
             counts.iter().filter(|(key, _)| key.0 == purpose).map(|(_, count)| count).sum::<u64>()
         };
@@ -121,15 +126,17 @@ impl RequestCounts {
 impl Default for RequestCounts {
     /// Every purpose has a series from the start, so that `rate` sees its first requests.
     fn default() -> Self {
-        Self(Mutex::new(Purpose::ALL.map(|purpose| ((purpose, Outcome::Status(StatusCode::OK)), 0)).into()))
+        let zeros = Purpose::ALL.map(|purpose| ((purpose, Outcome::Status(StatusCode::OK)), 0));
+        Self { by_outcome: Mutex::new(zeros.into()), objects: ObjectCounts::default() }
     }
 }
 
 impl Collector for RequestCounts {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        self.objects.encode(&mut encoder)?;
         let help = "Requests to the apiserver, by purpose and status code";
         let mut family = encoder.encode_descriptor("upstream_requests", help, None, MetricType::Counter)?;
-        let counts = lock(&self.0).clone();
+        let counts = lock(&self.by_outcome).clone();
         for ((purpose, outcome), count) in counts {
             let labels = [("purpose", purpose.label()), ("code", outcome.label())];
             ConstCounter::new(count).encode(family.encode_family(&labels)?)?;
@@ -152,7 +159,7 @@ impl CountedRequest<'_> {
 
 impl Drop for CountedRequest<'_> {
     fn drop(&mut self) {
-        *lock(&self.counts.0).entry((self.purpose, self.outcome)).or_default() += 1;
+        *lock(&self.counts.by_outcome).entry((self.purpose, self.outcome)).or_default() += 1;
     }
 }
 

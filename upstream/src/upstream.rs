@@ -35,6 +35,7 @@ use crate::instance::Instance;
 use crate::kubeconfig::{Origin, Settings};
 use crate::loopback_token::LoopbackToken;
 use crate::metrics::{Purpose, RequestCounts};
+use crate::object_counts::ObjectsRead;
 use crate::plain_http;
 use crate::pool::{CredentialCache, CredentialState, MAX_STREAMED, Pool};
 use crate::replay_body::ReplayBudget;
@@ -214,6 +215,11 @@ impl Upstream {
     /// The number of requests so far, for every purpose.
     pub fn requests_sent(&self) -> Vec<(Purpose, u64)> {
         self.0.requests.by_purpose()
+    }
+
+    /// The objects that weir has read for itself so far.
+    pub fn objects_read(&self) -> Vec<ObjectsRead> {
+        self.0.requests.objects.totals()
     }
 
     /// Whether an error shows that upstream is unreachable, as opposed to the failure of a single request,

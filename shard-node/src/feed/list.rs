@@ -173,6 +173,7 @@ impl<'a> ListPager<'a> {
         };
         let format = self.spec.id.representation.format();
         let (objects, envelope) = read_items(response.into_body(), format, self.page_bytes, parse).await?;
+        connection.object_counter(self.spec.id.group_resource()).add_listed(objects.len());
         let got = envelope.resource_version;
         let expected = *self.at.get_or_insert(got);
         if got != expected {

@@ -18,7 +18,7 @@ use weir_core::object::watch_line::{WatchKind, WatchLineError};
 use weir_core::statement::{Event, MalformedStatement, SourceId, Statement};
 use weir_core::{Object, RequestTarget, ResourceVersion, Status, UNUSED_NAME, table};
 use weir_proto::limits::MAX_OBJECT_BYTES;
-use weir_upstream::{Connection, Purpose, WatchBody};
+use weir_upstream::{Connection, ObjectCounter, Purpose, WatchBody};
 
 use self::decode::{EventBuffer, UnreadableEvent};
 use self::expiry::Expiry;
@@ -80,6 +80,7 @@ pub(crate) struct FeedWatch {
     /// An end before this time is not that of the watch's timeout.
     pub(super) regular_end: Instant,
     buffer: EventBuffer,
+    counter: Arc<ObjectCounter>,
     /// Only for Events. Any other kind has one event in a revision.
     expiry: Option<Expiry>,
 }
@@ -109,6 +110,7 @@ impl FeedWatch {
             position: after,
             regular_end,
             buffer: EventBuffer::new(spec.id.representation.format()),
+            counter: connection.object_counter(spec.id.group_resource()),
             expiry: deletions_share_revision.then(|| Expiry::new(connection.clone(), spec.clone())),
         })
     }
@@ -205,6 +207,7 @@ impl FeedWatch {
             }
             changes.push(change);
         }
+        self.counter.add_watched(changes.len());
         if let Some(expiry) = &mut self.expiry {
             changes = expiry.push(changes, added);
             // A revision travels in one message between processes.

@@ -27,7 +27,7 @@ use serde::Deserialize;
 use tokio::task::consume_budget;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
-use weir_core::{RequestTarget, ResourceVersion};
+use weir_core::{GroupResource, RequestTarget, ResourceVersion};
 use weir_daemon::Retried;
 use weir_daemon::backoff::Backoff;
 use weir_upstream::{BoxError, ConnectError, Connection, Role, SendError, Upstream};
@@ -269,6 +269,7 @@ impl RbacReader {
             let page = tokio::time::timeout(PAGE_TIMEOUT, fetch(connection, &path, JSON)).await;
             let page = page.map_err(|_| ReadError::Timeout)??;
             let List { metadata, items } = serde_json::from_slice(&page)?;
+            connection.object_counter(group_resource(input)).add_listed(items.len());
             // Every connection begins with a list. A gateway keeps the connection, but a restart expires the watches.
             self.local().inputs_mut().record_connection(sent_at);
             if self.local().is_announced(Reload::Rbac, Instant::now()) {
@@ -298,6 +299,10 @@ impl RbacReader {
                 for (caller_key, _) in self.authorizer.grants.callers_in_round() {
                     self.authorizer.hasten_all(caller_key);
                 }
+            }
+            // A list is also as good as a probe, and no further probe may be requested.
+            for subject in [input.resource(), "RBAC watches", "RBAC probes"] {
+                Retried::Authorization.succeeded(subject);
             }
             return Ok(Some(revision));
         }
@@ -337,6 +342,14 @@ impl Drop for WatchedGuard<'_> {
         }
         reader.local().inputs_mut().set_state(input, InputState::Loading);
     }
+}
+
+fn group_resource(input: Input) -> GroupResource {
+    let group = match input {
+        Input::Rbac(_) => "rbac.authorization.k8s.io",
+        Input::ServiceAccounts => "",
+    };
+    GroupResource { group: group.into(), resource: input.resource().into() }
 }
 
 fn prefix(input: Input) -> RequestTarget {

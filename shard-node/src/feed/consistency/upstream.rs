@@ -41,6 +41,7 @@ pub(super) async fn checksums(
     loop {
         let page = with_timeout(PAGE_TIMEOUT, read_page(retry.connection(), &path, revision)).await?;
         let Some(page) = retry.check(page).await? else { continue };
+        connection.object_counter(spec.id.group_resource()).add_listed(page.entries.len());
         for entry in &page.entries {
             checksums[Slot::of_uid(&entry.uid).index()].insert(&entry.key, &entry.uid, entry.rv);
         }

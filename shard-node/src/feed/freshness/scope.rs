@@ -115,6 +115,7 @@ async fn fetch_page(
     // The scope cannot be probed again until this read ends.
     let read = tokio::time::timeout(BODY_TIMEOUT, decode_list(response, detail)).await;
     let content = read.unwrap_or_else(|_| Err("timed out".into())).map_err(body_error)?;
+    connection.object_counter(spec.id.group_resource()).add_listed(content.entries.len());
     Ok(ScopeContent { is_whole: content.is_whole || detail.is_sample(spec), ..content })
 }
 

@@ -16,7 +16,7 @@ use tracing::warn;
 use weir_core::ResourceVersion;
 use weir_upstream::{Connection, PauseSchedule, Silence, WatchBody};
 
-use super::{JSON, MAX_BYTES, RbacReader, ReadError, ResumeVersion, collection, get};
+use super::{JSON, MAX_BYTES, RbacReader, ReadError, ResumeVersion, collection, get, group_resource};
 use crate::auth::local::rbac::RbacObject;
 use crate::auth::local::{Input, InputState, Probe};
 
@@ -87,6 +87,7 @@ impl RbacReader {
             silence.send_modify(|silence| silence.on_progress(version, Instant::now()));
             if event.r#type != "BOOKMARK" {
                 pause.on_event(Instant::now());
+                connection.object_counter(group_resource(input)).add_watched(1);
             }
             self.local().inputs_mut().freshness_mut(input).record_applied(version);
             if self.local().inputs().is_full(input) {
