@@ -3,7 +3,6 @@
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
-use clap::Args;
 use http::{Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper::body::Bytes;
@@ -14,32 +13,17 @@ use tokio::net::TcpStream;
 use weir_peer::members::NodeAddress;
 use weir_upstream::BoxError;
 
-use crate::error::CliError;
-use crate::output::OutputFormat;
-
 /// The admin server closes a connection after the same time.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest report has 100 clients × 8 operations × 4 texts of 256 bytes × 7 for escapes = 6 MB.
 const MAX_BODY_BYTES: usize = 16 << 20;
 
-/// Options of the commands that read the admin port.
-#[derive(Debug, Args)]
-pub(crate) struct ReportArguments {
-    /// Admin address of the weir process, or of a kubectl port-forward to it.
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9090", value_parser = parse_address)]
-    #[arg(env = "WEIR_ADMIN", hide_env_values = true)]
-    admin: NodeAddress,
-    /// Output format.
-    #[arg(short, long, value_name = "FORMAT", value_enum, default_value_t = OutputFormat::Text)]
-    pub(crate) output: OutputFormat,
-}
-
 /// The reason why there is no report. A response's text is never quoted, since it may come from any server.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FetchError {
     #[error(
-        "cannot connect to {0}: {1}. Start weir with --admin and give the same address here; in a cluster, run \
-         kubectl port-forward first"
+        "cannot connect to {0}: {1}. Start weir with --admin and give the same address here; for weir in a \
+         cluster, give --kubeconfig instead"
     )]
     Connect(NodeAddress, std::io::Error),
     #[error("{0} did not respond within {seconds} s", seconds = TIMEOUT.as_secs())]
@@ -55,13 +39,6 @@ pub(crate) enum FetchError {
         "{0} responded with {1}, but not with a report. Give the --admin address of a weir of this release"
     )]
     NotAReport(NodeAddress, u16),
-}
-
-impl ReportArguments {
-    /// Gets the report at `path`.
-    pub(crate) async fn fetch<T: DeserializeOwned>(&self, path: &str) -> Result<T, CliError> {
-        fetch(&self.admin, path).await.map_err(|error| CliError::failed("read the admin port", error))
-    }
 }
 
 /// Gets the report at `path` from an admin port.

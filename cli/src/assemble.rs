@@ -270,6 +270,7 @@ fn observer(process: &Process, listen: &ListenArguments, authorizer: &Authorizer
     observer.add_resources(weir_core::built_in::all().map(|row| row.resource));
     if let Some(monitor) = &process.monitor {
         monitor.attach_handler(observer.clone(), authorizer.clone());
+        process.metrics.with_registry(|registry| monitor.register(registry));
     }
     process.metrics.with_registry(|registry| observer.register(registry));
     observer

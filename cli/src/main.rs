@@ -8,8 +8,10 @@ mod args;
 mod assemble;
 mod certificates;
 mod client_kubeconfig;
+mod cluster;
 mod commands;
 mod error;
+mod installation;
 mod monitor;
 mod names;
 mod output;
@@ -55,7 +57,7 @@ enum Command {
     Serve(Box<commands::serve::ServeArguments>),
     /// Run weir in front of a small simulated cluster that keeps changing.
     Dev(Box<commands::dev::DevArguments>),
-    /// Show a running weir's mirrors and shards, and what it serves and passes through.
+    /// Show what a running weir saves, its mirrors and shards, and what it passes through.
     Status(commands::status::StatusArguments),
     /// Show a running weir's most expensive clients and their selectors.
     Top(commands::top::TopArguments),

@@ -4,6 +4,7 @@
 
 mod addresses;
 mod causes;
+mod chart;
 mod clients;
 mod history;
 mod mirrors;
@@ -19,6 +20,7 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use parking_lot::Mutex;
+use prometheus_client::registry::Registry;
 use serde::Serialize;
 use tokio::time::MissedTickBehavior;
 use weir_daemon::admin::AdminRoute;
@@ -28,16 +30,18 @@ use weir_proxy::{Authorizer, Observer, RequestSink};
 use weir_upstream::{Purpose, Upstream};
 
 use self::addresses::ClientAddresses;
+use self::chart::Chart;
 use self::clients::TopClients;
 use self::history::{History, Sample};
 pub(crate) use self::mirrors::MirrorOwner;
 use self::node_agents::NodeAgents;
+use self::remedies::Settings;
 use self::requests::Counters;
 use crate::args::common::CommonArguments;
 use crate::certificates::Certificates;
 use crate::report::addresses::AddressReport;
 use crate::report::status::{
-    Apiserver, LocalAuthorization, Memory, OwnRequests, Requests, Retry, StatusReport,
+    Apiserver, LocalAuthorization, Memory, OwnRequests, Requests, Retry, StatusReport, Work,
 };
 use crate::report::text::Text;
 use crate::report::top::TopReport;
@@ -45,6 +49,9 @@ use crate::report::top::TopReport;
 /// How often the bytes of open watches are collected without a reader, so that they count in the period in
 /// which they were sent.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(30);
+
+/// How often the cluster's nodes are counted.
+const NODES_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The path, content type and text of the page's files.
 const FILES: [(&str, &str, &str); 6] = [
@@ -60,7 +67,7 @@ const FILES: [(&str, &str, &str); 6] = [
 /// other components are attached as they come into being.
 pub(crate) struct Monitor {
     role: &'static str,
-    mirror_flag: Vec<Text>,
+    settings: Settings,
     preload_flag: Vec<Text>,
     readiness: Readiness,
     certificates: Certificates,
@@ -88,7 +95,10 @@ impl Monitor {
         let started = Instant::now();
         let monitor = Arc::new(Self {
             role,
-            mirror_flag: crate::names::non_empty(&flags.mirror).map(Into::into).collect(),
+            settings: Settings {
+                mirror_flag: crate::names::non_empty(&flags.mirror).map(Into::into).collect(),
+                chart: Chart::of_process(role),
+            },
             preload_flag: crate::names::non_empty(&flags.preload).map(Into::into).collect(),
             readiness,
             certificates,
@@ -108,6 +118,8 @@ impl Monitor {
         };
         lifecycle.spawn_until_shutdown("request history", monitor.clone().repeat(history::INTERVAL, record));
         lifecycle.spawn_until_shutdown("top clients", monitor.clone().repeat(FLUSH_INTERVAL, Self::flush));
+        lifecycle
+            .spawn_until_shutdown("node count", monitor.clone().repeat(NODES_INTERVAL, Self::count_nodes));
         monitor
     }
 
@@ -129,6 +141,11 @@ impl Monitor {
     /// The sinks that the observer must have for `/top` and `/addresses`.
     pub(crate) fn request_sinks(&self) -> [Arc<dyn RequestSink>; 3] {
         [self.clients.clone(), self.addresses.clone(), self.node_agents.clone()]
+    }
+
+    /// Registers the metrics of the nodes, in a process that serves clients.
+    pub(crate) fn register(&self, registry: &mut Registry) {
+        self.node_agents.register(registry);
     }
 
     /// Attaches the process's mirrors and their upstream.
@@ -190,10 +207,11 @@ impl Monitor {
             ready: failing_checks.is_empty(),
             failing_checks: failing_checks.into_iter().map(Into::into).collect(),
             uptime_seconds: self.started.elapsed().as_secs(),
+            work: self.work(),
             own_requests: self.own_requests(),
             retries: retries(),
             memory: self.memory.get().map(|measure| measure()),
-            mirror_flag: self.mirror_flag.clone(),
+            mirror_flag: self.settings.mirror_flag.clone(),
             preload_flag: self.preload_flag.clone(),
             certificates: self.certificates.periods(),
             ..StatusReport::default()
@@ -217,7 +235,7 @@ impl Monitor {
             let failed = observer.failed().into_iter();
             report.failed_requests = Some(failed.map(|(code, requests)| (code.into(), requests)).collect());
             report.resources = requests::by_resource(&counters);
-            report.passed = requests::by_reason(&observer.passed_totals(), &self.mirror_flag);
+            report.passed = requests::by_reason(&observer.passed_totals(), &self.settings);
             let local = authorizer.local_verdict();
             report.local_authorization = Some(LocalAuthorization {
                 enabled: local.is_on(),
@@ -225,10 +243,41 @@ impl Monitor {
                 configured: authorizer.upstream_authorizers().to_string().as_str().into(),
                 trusts_authorization_config: authorizer.trusts_authorization_config(),
                 reason: local.cause().into(),
-                remedy: local.remedy().map(Into::into),
+                remedy: local.remedy().map(|remedy| {
+                    match self.settings.chart.and_then(|chart| chart.values_for(remedy)) {
+                        Some(values) => format!("{remedy}. {values}").into(),
+                        None => remedy.into(),
+                    }
+                }),
             });
         }
         report
+    }
+
+    fn work(&self) -> Vec<Work> {
+        let served = self.handler.get().map_or_default(|(observer, _)| {
+            observer.flush();
+            observer.work()
+        });
+        let served = served.into_iter().map(|(resource, output)| Work {
+            resource: (&*resource).into(),
+            sent: output.objects,
+            not_scanned: output.unscanned_events,
+            ..Work::default()
+        });
+        let read = self.mirrors.get().map_or_default(|(_, upstream)| upstream.objects_read());
+        let read = read.into_iter().map(|read| Work {
+            resource: read.resource.to_string().into(),
+            read_upstream: read.objects,
+            scanned_upstream: read.scanned_events.unwrap_or_default(),
+            ..Work::default()
+        });
+        Work::by_resource(served.chain(read))
+    }
+
+    fn count_nodes(&self) {
+        let nodes = self.mirrors.get().and_then(|(owner, _)| owner.cluster_nodes());
+        self.node_agents.cluster_nodes.set(nodes.unwrap_or_default().try_into().unwrap_or(i64::MAX));
     }
 
     fn history(&self) -> Vec<Sample> {
@@ -286,6 +335,8 @@ fn retries() -> Vec<Retry> {
             failures: streak.failures,
             seconds: streak.duration.as_secs(),
             seconds_since_failure: streak.last.elapsed().as_secs(),
+            recovered: streak.has_recovered,
+            logged: streak.is_logged(),
         })
     });
     rows.filter(|retry| retry.failures > 1).collect()

@@ -150,6 +150,9 @@ impl Proxy {
             parts.headers.remove(ACCEPT_ENCODING);
         }
         let mut pending = self.observer.start(&parts, read.as_ref().ok());
+        if read.is_ok() {
+            parts.extensions.insert(pending.output.clone());
+        }
         // Named now if possible, because the client may leave before the response.
         pending.set_user(user.as_deref());
         let attribution = Attribution::of(&parts);

@@ -58,6 +58,8 @@ pub struct Hub {
 pub(crate) struct Run {
     /// The revisions of the first and last event.
     pub(crate) events: RangeInclusive<ResourceVersion>,
+    /// The number of events.
+    pub(crate) count: usize,
     /// The content coding of `parts`.
     pub(crate) coding: Coding,
     /// The encoded bytes, mostly references to the objects.

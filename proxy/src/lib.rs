@@ -79,7 +79,7 @@ pub use mirror::options::{IDLE_TIMEOUT, MirrorOptions};
 pub use mirror::registry::{Backing, MirrorState, Mirrors, StartError};
 pub use mirror::status::ReplicaReport;
 pub use observe::{
-    AccessLog, Observer, PassedTotal, RequestRecord, RequestSink, RequestTotal, Source, Stage,
+    AccessLog, Observer, PassedTotal, RequestRecord, RequestSink, RequestTotal, ResponseOutput, Source, Stage,
 };
 pub use passthrough::Passthrough;
 pub use peers::Peers;

@@ -1,11 +1,12 @@
 //! Observes each client request once, for the metrics and for any [`RequestSink`], such as the access log.
 //!
 //! [`Observer::start`] takes the request, [`PendingRequest::respond`] its response headers, and the body holds
-//! the resulting [`Observation`] until it ends. A body adds its bytes to a counter of its own, so a watch event
-//! costs one atomic addition. [`Observer::flush`] collects those counters from the responses that are open.
+//! the resulting [`Observation`] until it ends. A body adds its output to a counter of its own, so a watch event
+//! costs two atomic additions. [`Observer::flush`] collects those counters from the responses that are open.
 
 mod access_log;
 mod metrics;
+mod output;
 mod record;
 #[cfg(test)]
 mod tests;
@@ -13,7 +14,6 @@ mod tests;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use fnv::FnvHashMap;
 use http::request::Parts;
@@ -28,6 +28,8 @@ use weir_core::GroupResource;
 pub use self::access_log::AccessLog;
 pub use self::metrics::{PassedTotal, RequestTotal};
 use self::metrics::{RequestKind, RequestMetrics, Series};
+pub(crate) use self::output::OutputCounter;
+pub use self::output::ResponseOutput;
 pub use self::record::{RequestRecord, RequestSink, Source, Stage};
 use crate::auth::Identity;
 use crate::request::ReadRequest;
@@ -53,6 +55,7 @@ pub(crate) struct PendingRequest<'a> {
     kind: Option<RequestKind>,
     /// `None` if there is no sink.
     record: Option<Box<RequestRecord>>,
+    pub(crate) output: OutputCounter,
 }
 
 /// A response that is being sent. Dropping it ends the request.
@@ -69,10 +72,10 @@ pub(crate) struct Observation {
 struct Exchange {
     series: Arc<Series>,
     record: Option<Box<RequestRecord>>,
-    sent: AtomicU64,
-    /// The part of `sent` that has been reported; `None` once the request has finished. Sinks are called under
+    output: OutputCounter,
+    /// The part of `output` that has been reported; `None` once the request has finished. Sinks are called under
     /// this lock, so that they see a request's stages in order.
-    reported: Mutex<Option<u64>>,
+    reported: Mutex<Option<ResponseOutput>>,
 }
 
 /// One of the request metrics, as the registry sees it.
@@ -121,6 +124,27 @@ impl Observer {
                 },
             },
         );
+        // These two come after the flush above.
+        registry.register(
+            "sent_objects",
+            "Objects and watch events that mirrors have sent",
+            Exported {
+                observer: self.clone(),
+                kind: MetricType::Counter,
+                encode: |observer, encoder| observer.0.metrics.encode_work(encoder, |output| output.objects),
+            },
+        );
+        registry.register(
+            "unscanned_events",
+            "Events that etcd did not have to scan, because a mirror served the read",
+            Exported {
+                observer: self.clone(),
+                kind: MetricType::Counter,
+                encode: |observer, encoder| {
+                    observer.0.metrics.encode_work(encoder, |output| output.unscanned_events)
+                },
+            },
+        );
     }
 
     /// Makes `resources` labels from the start, so that their errors do not count as `other`.
@@ -143,10 +167,10 @@ impl Observer {
         };
         let kind = RequestKind::of(&parts.method, info);
         let record = (!self.0.sinks.is_empty()).then(|| Box::new(RequestRecord::of(parts, query, info)));
-        PendingRequest { observer: self, started, kind: Some(kind), record }
+        PendingRequest { observer: self, started, kind: Some(kind), record, output: OutputCounter::default() }
     }
 
-    /// Reports the bytes that open watches and logs have sent since the last call. It takes time in proportion
+    /// Reports the output of open watches and logs since the last call. It takes time in proportion
     /// to their number, and calls the sinks.
     pub fn flush(&self) {
         let open: Vec<_> = self.0.open.lock().values().cloned().collect();
@@ -155,9 +179,14 @@ impl Observer {
         }
     }
 
-    /// The totals since the start, with the bytes of open responses as of the last [`Self::flush`].
+    /// The totals since the start, with the output of open responses as of the last [`Self::flush`].
     pub fn totals(&self) -> Vec<RequestTotal> {
         self.0.metrics.totals()
+    }
+
+    /// The output by resource, where mirrors have done any work. That of open responses is as of the last [`Self::flush`].
+    pub fn work(&self) -> BTreeMap<Arc<str>, ResponseOutput> {
+        self.0.metrics.work()
     }
 
     /// The passed requests since the start, by cause.
@@ -178,12 +207,12 @@ impl Observer {
     fn report(&self, exchange: &Exchange, stage: Stage) {
         let mut reported = exchange.reported.lock();
         let Some(before) = *reported else { return };
-        let sent = exchange.sent.load(Ordering::Relaxed);
+        let sent = exchange.output.get();
         if stage == Stage::Running && sent == before {
             return;
         }
         *reported = (!matches!(stage, Stage::Finished { .. })).then_some(sent);
-        exchange.series.add_bytes(sent - before);
+        exchange.series.add_output(sent - before);
         let Some(record) = &exchange.record else { return };
         for sink in &self.0.sinks {
             sink.record(record, stage, sent - before);
@@ -235,8 +264,8 @@ impl PendingRequest<'_> {
             record.code = status.map_or(metrics::CANCELED, |status| status.as_u16());
             record.is_long_running = is_long_running;
         }
-        let exchange =
-            Arc::new(Exchange { series, record, sent: AtomicU64::new(0), reported: Mutex::new(Some(0)) });
+        let reported = Mutex::new(Some(ResponseOutput::default()));
+        let exchange = Arc::new(Exchange { series, record, output: self.output.clone(), reported });
         if is_long_running {
             exchange.series.add_duration(started.elapsed());
             observer.report(&exchange, Stage::Opened);
@@ -257,7 +286,7 @@ impl Drop for PendingRequest<'_> {
 impl Observation {
     /// Counts bytes of the body.
     pub(crate) fn add_bytes(&self, bytes: usize) {
-        self.exchange.sent.fetch_add(bytes as u64, Ordering::Relaxed);
+        self.exchange.output.add_bytes(bytes);
     }
 }
 
@@ -269,7 +298,7 @@ impl Drop for Observation {
         } else {
             self.exchange.series.add_duration(duration);
         }
-        let bytes = self.exchange.sent.load(Ordering::Relaxed);
+        let bytes = self.exchange.output.get().bytes;
         self.observer.report(&self.exchange, Stage::Finished { duration, bytes });
     }
 }

@@ -3,15 +3,11 @@
 mod apiserver;
 mod certificates;
 mod chart;
-mod cluster;
 mod front_proxy;
 mod local_authorization;
 mod nodes;
-mod objects;
 mod permissions;
-mod port_forward;
 mod report;
-mod requests;
 mod resources;
 mod routing;
 mod running;
@@ -28,7 +24,6 @@ use weir_upstream::Upstream;
 
 use self::certificates::Files;
 use self::chart::Chart;
-use self::cluster::Cluster;
 use self::local_authorization::LocalFlags;
 use self::permissions::Needs;
 use self::report::{Check, Outcome, Report};
@@ -38,6 +33,7 @@ use super::serve::ServeArguments;
 use crate::args::common::{PeerArguments, UpstreamArguments};
 use crate::args::listen::ListenArguments;
 use crate::args::tls::TlsArguments;
+use crate::cluster::Cluster;
 use crate::error::CliError;
 use crate::output::{self, OutputFormat};
 
@@ -45,6 +41,9 @@ const EXAMPLES: &str = "\
 Examples:
   # Check an installed chart, with an administrator's kubeconfig.
   weir doctor
+
+  # Show only what is wrong with it.
+  weir doctor --only-problems
 
   # Check a command line of weir serve. The doctor accepts all of its flags.
   weir doctor --kubeconfig weir-identity.kubeconfig --mirror pods,deployments
@@ -97,6 +96,9 @@ pub(crate) struct DoctorArguments {
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', requires = "tls_cert_file")]
     #[arg(value_parser = server_name)]
     server_name: Vec<ServerName<'static>>,
+    /// Show only the warnings and the failures.
+    #[arg(long)]
+    only_problems: bool,
     /// Output format: text or json.
     #[arg(long, short, value_name = "FORMAT", default_value = "text", hide_possible_values = true)]
     output: OutputFormat,
@@ -114,7 +116,7 @@ enum ProcessRole {
 
 /// Runs the checks and prints them. Those that need the apiserver are left out if it cannot be used.
 pub(crate) async fn doctor(arguments: DoctorArguments) -> Result<(), CliError> {
-    let DoctorArguments { serve, role, server_name, output: format, peers } = arguments;
+    let DoctorArguments { serve, role, server_name, only_problems, output: format, peers } = arguments;
     let ServeArguments { upstream, feeds, listen, .. } = serve;
     let lifecycle = Lifecycle::new();
     let serves_clients = role != ProcessRole::Shard;
@@ -174,6 +176,9 @@ pub(crate) async fn doctor(arguments: DoctorArguments) -> Result<(), CliError> {
     report.add("running", running.checks);
     report.add("chart", chart.checks);
     report.add("nodes", node_checks);
+    if only_problems {
+        report.keep_problems();
+    }
     print(&report, format)
 }
 

@@ -1,19 +1,24 @@
-//! `weir status`: prints the mirrors, shards and requests of a running weir.
+//! `weir status`: prints the work, mirrors, shards and requests of a running weir.
 
 use std::collections::BTreeMap;
 
 use clap::Args;
+use weir_daemon::Lifecycle;
 
-use crate::admin_client::ReportArguments;
 use crate::error::CliError;
+use crate::installation::ReportArguments;
 use crate::output::{self, OutputFormat, bytes, percent};
-use crate::report::status::{Cause, Passed, StatusReport};
+use crate::report::status::{Cause, Passed, StatusReport, Work};
+use crate::report::sum;
 use crate::report::text::Text;
 
 const EXAMPLES: &str = "\
 Examples:
-  # Show the weir that was started with --admin 127.0.0.1:9090, or a port-forward to it.
+  # Show the weir that was started with --admin 127.0.0.1:9090, or else the one in the current context's cluster.
   weir status
+
+  # Add up the pods of the release in the namespace weir.
+  weir status --namespace weir
 
   # Print the mirrors that are not ready.
   weir status --admin localhost:9091 -o json | jq '.mirrors[] | select(.state != \"ready\")'
@@ -32,7 +37,8 @@ pub(crate) struct StatusArguments {
 
 /// Prints the report once.
 pub(crate) async fn status(arguments: &StatusArguments) -> Result<(), CliError> {
-    let report: StatusReport = arguments.report.fetch("/status").await?;
+    let lifecycle = Lifecycle::new();
+    let report: StatusReport = Box::pin(arguments.report.installation(&lifecycle)).await?.report().await?;
     let text = match arguments.report.output {
         OutputFormat::Text => render(&report),
         OutputFormat::Json => output::json(&report),
@@ -48,7 +54,9 @@ fn render(report: &StatusReport) -> String {
     };
     let uptime = output::duration(report.uptime_seconds);
     let mut lines = vec![format!("weir {version} ({role}), {readiness}, up {uptime}")];
+    lines.extend(sum::describe(&report.pods));
     let sections = [
+        ("Work, in objects and watch events", work(report)),
         ("Requests", requests(report)),
         ("Apiservers", apiservers(report)),
         ("Mirrors", mirrors(report)),
@@ -64,6 +72,42 @@ fn render(report: &StatusReport) -> String {
         lines.extend(rows.iter().map(|row| format!("  {row}")));
     }
     output::align(&lines)
+}
+
+fn work(report: &StatusReport) -> Vec<String> {
+    if report.work.is_empty() {
+        return Vec::new();
+    }
+    let mut total = Work::default();
+    report.work.iter().for_each(|row| total.add(row));
+    let has_scans = |work: &Work| work.not_scanned > 0 || work.scanned_upstream > 0;
+    let mut lines = vec![format!(
+        "Mirrors sent {}, and weir read {} from the apiserver.",
+        total.sent, total.read_upstream
+    )];
+    let mut header = "RESOURCE\tSENT\tREAD UPSTREAM".to_owned();
+    if has_scans(&total) {
+        lines.push(format!(
+            "etcd did not have to scan {} Events, and scanned {} for weir.",
+            total.not_scanned, total.scanned_upstream
+        ));
+        header += "\tNOT SCANNED\tSCANNED FOR WEIR";
+    }
+    if report.role.as_str() == "proxy" {
+        lines.push(
+            "The reads of the shard nodes are missing. With --kubeconfig, all pods are added up.".to_owned(),
+        );
+    }
+    let rows = report.work.iter().map(|row| {
+        let scans = match (has_scans(row), has_scans(&total)) {
+            (true, _) => format!("\t{}\t{}", row.not_scanned, row.scanned_upstream),
+            (false, true) => "\t-\t-".to_owned(),
+            (false, false) => String::new(),
+        };
+        format!("{}\t{}\t{}{scans}", row.resource, row.sent, row.read_upstream)
+    });
+    lines.extend(table(&header, rows));
+    lines
 }
 
 fn requests(report: &StatusReport) -> Vec<String> {
@@ -83,7 +127,7 @@ fn requests(report: &StatusReport) -> Vec<String> {
     }
     rows.push(format!("passed through\t{}\tto the apiserver, writes included", requests.passed));
     rows.extend(report.failed_requests.as_ref().map(failed));
-    rows.extend([own, format!("saved\t{}\tserved by mirrors, less weir's own", requests.saved)]);
+    rows.push(own);
     rows
 }
 
@@ -226,6 +270,10 @@ mod tests {
         json!({
             "version": "1.2.3", "role": "proxy", "ready": false, "failingChecks": ["not draining"],
             "uptimeSeconds": 125, "apiservers": [], "nodes": [], "certificates": {}, "mirrorFlag": [],
+            "work": [
+                {"resource": "events", "sent": 70, "notScanned": 48_000, "readUpstream": 25, "scannedUpstream": 20},
+                {"resource": "pods", "sent": 900, "notScanned": 0, "readUpstream": 6, "scannedUpstream": 0},
+            ],
             "requests": {"total": 12, "reads": 8, "hits": 6, "listedUpstream": 0, "passed": 6, "saved": -1},
             "ownRequests": [{"purpose": "review", "requests": 5}, {"purpose": "health", "requests": 2}],
             "mirrors": [
@@ -262,12 +310,19 @@ mod tests {
     fn a_proxy_that_lacks_a_shard_is_rendered_in_aligned_sections() {
         let expected = r"weir 1.2.3 (proxy), not ready (failing: not draining), up 2m5s
 
+Work, in objects and watch events
+  Mirrors sent 970, and weir read 31 from the apiserver.
+  etcd did not have to scan 48000 Events, and scanned 20 for weir.
+  The reads of the shard nodes are missing. With --kubeconfig, all pods are added up.
+  RESOURCE  SENT  READ UPSTREAM  NOT SCANNED  SCANNED FOR WEIR
+  events    70    25             48000        20
+  pods      900   6              -            -
+
 Requests
   from clients       12  8 of them reads
   served by mirrors  6   hit ratio 75.0%
   passed through     6   to the apiserver, writes included
   weir's own         7   review 5, health 2
-  saved              -1  served by mirrors, less weir's own
 
 Mirrors
   RESOURCE  VERSION  ENCODING  STATE  OBJECTS  SIZE  CONTACT

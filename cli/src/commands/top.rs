@@ -6,24 +6,27 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use terminal_size::{Height, Width, terminal_size};
+use weir_daemon::Lifecycle;
 
-use crate::admin_client::ReportArguments;
 use crate::error::CliError;
+use crate::installation::ReportArguments;
 use crate::output::{self, OutputFormat};
+use crate::report::sum;
 use crate::report::top::{MAX_CLIENTS, Operation, TopReport, Usage};
 
 const EXAMPLES: &str = "\
 Examples:
-  # Show the most expensive clients of the weir whose admin port is 127.0.0.1:9090.
+  # Show the most expensive clients of the weir at 127.0.0.1:9090, or else of the one in the current context's cluster.
   weir top
+
+  # Show the clients for which mirrors send most.
+  weir top --sort-by sent
 
   # Follow the five clients that reach the apiserver most often.
   weir top --sort-by passed --limit 5 --watch
 ";
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
-/// The operations that the text shows for each client. JSON has all that the server reports.
-const SHOWN_OPERATIONS: usize = 3;
 
 /// Arguments of `weir top`.
 #[derive(Debug, Args)]
@@ -50,12 +53,16 @@ enum Column {
     Passed,
     Failed,
     Bytes,
+    Sent,
+    NotScanned,
 }
 
 /// Prints the report, once or repeatedly.
 pub(crate) async fn top(arguments: &TopArguments) -> Result<(), CliError> {
+    let lifecycle = Lifecycle::new();
+    let installation = Box::pin(arguments.report.installation(&lifecycle)).await?;
     loop {
-        let mut report: TopReport = arguments.report.fetch("/top").await?;
+        let mut report: TopReport = installation.report().await?;
         sort(&mut report, arguments.sort_by);
         report.clients.truncate(arguments.limit.into());
         let has_reader = match arguments.report.output {
@@ -78,6 +85,8 @@ fn sort(report: &mut TopReport, column: Column) {
             Column::Passed => usage.passed,
             Column::Failed => usage.failed,
             Column::Bytes => usage.bytes,
+            Column::Sent => usage.sent,
+            Column::NotScanned => usage.not_scanned,
         })
     };
     report.clients.sort_by_key(|client| key(client.usage));
@@ -87,27 +96,34 @@ fn sort(report: &mut TopReport, column: Column) {
 }
 
 fn render(report: &TopReport) -> String {
-    let TopReport { window_seconds, total, clients } = report;
+    let TopReport { window_seconds, pods, total, clients } = report;
     let window = output::duration(*window_seconds);
+    let mut lines = sum::describe(pods);
     if clients.is_empty() {
-        return format!("No client has sent a request to this process in the last {window}.\n");
+        lines.push(format!("No client has sent a request in the last {window}."));
+        return output::align(&lines);
     }
     let mut is_approximate = false;
     let mut columns = |usage: Usage, max_uncounted_cost: u64| {
         is_approximate |= max_uncounted_cost > 0;
         let share = output::percent(usage.cost, total.cost) + if max_uncounted_cost > 0 { "+" } else { "" };
-        let Usage { requests, passed, failed, bytes, .. } = usage;
-        format!("{share}\t{requests}\t{passed}\t{failed}\t{}", output::bytes(bytes))
+        let Usage { requests, passed, failed, bytes, sent, not_scanned, .. } = usage;
+        format!("{share}\t{requests}\t{passed}\t{failed}\t{}\t{sent}\t{not_scanned}", output::bytes(bytes))
     };
-    let mut lines = vec![
+    lines.extend([
         format!("{} requests and {} in the last {window}", total.requests, output::bytes(total.bytes)),
+        format!(
+            "Mirrors sent {} objects and watch events, and etcd did not have to scan {} Events",
+            total.sent, total.not_scanned
+        ),
         String::new(),
-        "COST\tREQUESTS\tPASSED\tFAILED\tBYTES\tUSER, USER AGENT AND OPERATIONS".to_owned(),
-    ];
+        "COST\tREQUESTS\tPASSED\tFAILED\tBYTES\tSENT\tNOT SCANNED\tUSER, USER AGENT AND OPERATIONS"
+            .to_owned(),
+    ]);
     for client in clients {
         let usage = columns(client.usage, client.max_uncounted_cost);
         lines.push(format!("{usage}\t{}  {}", client.user, client.user_agent));
-        for operation in client.operations.iter().take(SHOWN_OPERATIONS) {
+        for operation in &client.operations {
             let usage = columns(operation.usage, operation.max_uncounted_cost);
             lines.push(format!("  {usage}\t  {}", describe(operation)));
         }
@@ -155,8 +171,9 @@ mod tests {
     use crate::report::top::Client;
 
     fn report() -> TopReport {
-        let lists = Usage { cost: 750, requests: 2, passed: 0, failed: 0, bytes: 3 << 20 };
-        let gets = Usage { cost: 200, requests: 40, passed: 40, failed: 1, bytes: 900 };
+        let lists = Usage { cost: 750, requests: 2, bytes: 3 << 20, sent: 80, ..Usage::default() };
+        let gets =
+            Usage { cost: 200, requests: 40, passed: 40, failed: 1, bytes: 900, sent: 0, not_scanned: 7 };
         let list = Operation {
             verb: "list".into(),
             resource: "pods".into(),
@@ -174,7 +191,16 @@ mod tests {
         };
         TopReport {
             window_seconds: 400,
-            total: Usage { cost: 1_000, requests: 50, passed: 45, failed: 1, bytes: 4 << 20 },
+            pods: Vec::new(),
+            total: Usage {
+                cost: 1_000,
+                requests: 50,
+                passed: 45,
+                failed: 1,
+                bytes: 4 << 20,
+                sent: 85,
+                not_scanned: 7,
+            },
             clients: vec![client("alice", lists, 0, vec![list]), client("bob", gets, 7, Vec::new())],
         }
     }
@@ -183,11 +209,12 @@ mod tests {
     fn clients_are_rendered_with_their_operations_and_inexact_rows_are_marked() {
         let expected = "\
 50 requests and 4.0 MiB in the last 6m40s
+Mirrors sent 85 objects and watch events, and etcd did not have to scan 7 Events
 
-COST     REQUESTS  PASSED  FAILED  BYTES    USER, USER AGENT AND OPERATIONS
-75.0%    2         0       0       3.0 MiB  alice  agent/1
-  75.0%  2         0       0       3.0 MiB    list pods -n shop -l app=web
-20.0%+   40        40      1       900 B    bob  agent/1
+COST     REQUESTS  PASSED  FAILED  BYTES    SENT  NOT SCANNED  USER, USER AGENT AND OPERATIONS
+75.0%    2         0       0       3.0 MiB  80    0            alice  agent/1
+  75.0%  2         0       0       3.0 MiB  80    0              list pods -n shop -l app=web
+20.0%+   40        40      1       900 B    0     7            bob  agent/1
 
 + at least this much: weir counts only the most expensive rows
 ";
@@ -203,6 +230,8 @@ COST     REQUESTS  PASSED  FAILED  BYTES    USER, USER AGENT AND OPERATIONS
             (Column::Passed, "bob"),
             (Column::Bytes, "alice"),
             (Column::Failed, "bob"),
+            (Column::Sent, "alice"),
+            (Column::NotScanned, "bob"),
         ] {
             sort(&mut report, column);
             assert_eq!(report.clients[0].user.as_str(), first, "{column:?}");

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use jiff::Timestamp;
 use parking_lot::Mutex;
-use weir_proxy::{RequestRecord, RequestSink, Stage};
+use weir_proxy::{RequestRecord, RequestSink, ResponseOutput, Stage};
 
 /// 200,000 entries take 11 MB, and as much in a report. A further address is left out until others have expired.
 const MAX_ADDRESSES: usize = 200_000;
@@ -53,7 +53,7 @@ impl ClientAddresses {
 }
 
 impl RequestSink for ClientAddresses {
-    fn record(&self, request: &RequestRecord, stage: Stage, _: u64) {
+    fn record(&self, request: &RequestRecord, stage: Stage, _: ResponseOutput) {
         self.add(request, stage, Timestamp::now().as_second());
     }
 }

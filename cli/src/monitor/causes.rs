@@ -79,10 +79,9 @@ pub(super) fn explain(pass: Pass, remedies: &Remedies<'_>) -> Explanation {
         Pass::UnknownListField => {
             avoidable("The apiserver's lists have a field that weir does not know.", "Upgrade weir.")
         }
-        Pass::Freshness => avoidable(
-            "The mirror could not prove in time that it is fresh.",
-            "Use --tick, or read at resourceVersion=0. If you have set --proof-limit, remove it.",
-        ),
+        Pass::Freshness => {
+            avoidable("The mirror could not prove in time that it is fresh.", &remedies.freshness())
+        }
         Pass::ConsistentGet => avoidable(
             "A get without a resourceVersion is quicker at the apiserver.",
             "None is needed. A mirror serves gets with resourceVersion=0.",

@@ -9,10 +9,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use weir_proxy::{RequestRecord, RequestSink, Source, Stage};
+use weir_proxy::{RequestRecord, RequestSink, ResponseOutput, Source, Stage};
 use weir_upstream::ClientIdentity;
 
 use super::sketch::{Entry, Sketch};
+use crate::report::selectors::{Shape, generalize};
 use crate::report::top::{Client, MAX_CLIENTS, Operation, TopReport, Usage};
 
 /// The cost of a request, in response bytes. A get takes about as much of the apiserver's CPU time as this much
@@ -68,13 +69,13 @@ enum User {
     Anonymous,
 }
 
+#[derive(Clone)]
 struct OperationName {
     verb: &'static str,
     resource: Box<str>,
     namespace: Box<str>,
-    label_selector: Box<str>,
-    field_selector: Box<str>,
-    shard_selector: Box<str>,
+    /// The label, field and shard selector, with `*` for each value in which the requests differ.
+    selectors: [Box<str>; 3],
 }
 
 impl TopClients {
@@ -99,6 +100,7 @@ impl TopClients {
         current.clients.rekey(name_token, ClientUsage::merge);
         TopReport {
             window_seconds: uptime.as_secs().saturating_sub(number.saturating_sub(1) * PERIOD.as_secs()),
+            pods: Vec::new(),
             total: current.total,
             clients: current.clients.into_top(MAX_CLIENTS.into()).map(describe_client).collect(),
         }
@@ -120,8 +122,8 @@ impl TopClients {
         let is_own_credential = matches!(user, User::Named(_) | User::Token(_))
             && request.client != ClientIdentity::address_key(request.address);
         let client_key = self.client_key(&user, &request.user_agent);
-        let operation_key =
-            self.hasher.hash_one((verb, resource, namespace, label_selector, field_selector, shard_selector));
+        let selectors = [&**label_selector, field_selector, shard_selector];
+        let operation_key = self.hasher.hash_one((verb, resource, namespace, selectors.map(Shape)));
         let mut periods = self.periods.lock();
         let Periods { current: period, previous, .. } =
             periods.advance(now.saturating_duration_since(self.started));
@@ -138,23 +140,22 @@ impl TopClients {
             user_agent: Arc::from(&*request.user_agent),
             operations: Sketch::new(OPERATION_CAPACITY),
         });
-        client.operations.add(operation_key, usage, || {
+        let operation = client.operations.add(operation_key, usage, || {
             Arc::new(OperationName {
                 verb,
                 resource: resource.into(),
                 namespace: namespace.clone(),
-                label_selector: label_selector.clone(),
-                field_selector: field_selector.clone(),
-                shard_selector: shard_selector.clone(),
+                selectors: selectors.map(Into::into),
             })
         });
+        include_selectors(operation, selectors);
     }
 }
 
 impl RequestSink for TopClients {
-    fn record(&self, request: &RequestRecord, stage: Stage, new_bytes: u64) {
-        let usage = usage(request, stage, new_bytes);
-        if usage.cost > 0 {
+    fn record(&self, request: &RequestRecord, stage: Stage, new: ResponseOutput) {
+        let usage = usage(request, stage, new);
+        if usage != Usage::default() {
             self.add(request, usage, Instant::now());
         }
     }
@@ -192,7 +193,18 @@ impl Period {
 
 impl ClientUsage {
     fn merge(&mut self, other: Self) {
-        self.operations.merge(other.operations, |_, _| {});
+        self.operations.merge(other.operations, |operation, other| {
+            include_selectors(operation, other.selectors.each_ref().map(|selector| &**selector));
+        });
+    }
+}
+
+/// Makes the selectors of an operation stand for these too, which have the same shapes.
+fn include_selectors(operation: &mut Arc<OperationName>, selectors: [&str; 3]) {
+    for (index, selector) in selectors.into_iter().enumerate() {
+        if let Some(general) = generalize(&operation.selectors[index], selector) {
+            Arc::make_mut(operation).selectors[index] = general.into();
+        }
     }
 }
 
@@ -218,8 +230,9 @@ impl fmt::Display for User {
     }
 }
 
-/// The usage that one stage of a request adds. A watch counts when it opens, and its bytes as they are sent.
-fn usage(request: &RequestRecord, stage: Stage, bytes: u64) -> Usage {
+/// The usage that one stage of a request adds. A watch counts when it opens, and its output as that is sent.
+fn usage(request: &RequestRecord, stage: Stage, output: ResponseOutput) -> Usage {
+    let ResponseOutput { bytes, objects, unscanned_events } = output;
     let requests = u64::from(match stage {
         Stage::Opened => true,
         Stage::Running => false,
@@ -231,6 +244,8 @@ fn usage(request: &RequestRecord, stage: Stage, bytes: u64) -> Usage {
         passed: requests * u64::from(matches!(request.source, Source::Passed(_))),
         failed: requests * u64::from(request.code >= 400),
         bytes,
+        sent: objects,
+        not_scanned: unscanned_events,
     }
 }
 
@@ -238,13 +253,15 @@ fn describe_client(entry: Entry<ClientUsage>) -> Client {
     let Entry { value: client, usage, uncounted } = entry;
     let operations = client.operations.into_top(OPERATION_CAPACITY).map(|operation| {
         let name = &*operation.value;
+        let [label_selector, field_selector, shard_selector] =
+            name.selectors.each_ref().map(|selector| (&**selector).into());
         Operation {
             verb: name.verb.into(),
             resource: (&*name.resource).into(),
             namespace: (&*name.namespace).into(),
-            label_selector: (&*name.label_selector).into(),
-            field_selector: (&*name.field_selector).into(),
-            shard_selector: (&*name.shard_selector).into(),
+            label_selector,
+            field_selector,
+            shard_selector,
             usage: operation.usage,
             max_uncounted_cost: uncounted + operation.uncounted,
         }
@@ -265,6 +282,10 @@ mod tests {
     use super::*;
 
     const FINISHED: Stage = Stage::Finished { duration: Duration::ZERO, bytes: 0 };
+
+    fn usage(request: &RequestRecord, stage: Stage, bytes: u64) -> Usage {
+        super::usage(request, stage, ResponseOutput { bytes, ..ResponseOutput::default() })
+    }
 
     fn list(user: &str, label_selector: &str) -> RequestRecord {
         RequestRecord {
@@ -288,7 +309,8 @@ mod tests {
         let top = TopClients::new(start);
         let source = Source::Passed(PassReason::NotMirrored);
         let watch = RequestRecord { verb: "watch", is_long_running: true, source, ..list("alice", "") };
-        let expected = |bytes| Usage { cost: REQUEST_COST + bytes, requests: 1, passed: 1, failed: 0, bytes };
+        let expected =
+            |bytes| Usage { cost: REQUEST_COST + bytes, requests: 1, passed: 1, bytes, ..Usage::default() };
         for (stage, new_bytes, bytes) in [(Stage::Opened, 0, 0), (Stage::Running, 70, 70), (FINISHED, 5, 75)]
         {
             top.add(&watch, usage(&watch, stage, new_bytes), start);
@@ -304,7 +326,7 @@ mod tests {
         for index in 0..5_000 {
             add(list(&format!("system:node:{index}"), ""), 0);
             if index >= 4_000 {
-                add(list("operator", &format!("run={index}")), 0);
+                add(list("operator", &format!("run-{index}")), 0);
                 add(list("operator", "app=web"), 1 << 20);
             }
         }
@@ -315,6 +337,23 @@ mod tests {
         assert!(operator.max_uncounted_cost > 0, "it might have been evicted earlier");
         let first = &operator.operations[0];
         assert_eq!((first.label_selector.as_str(), first.usage.requests), ("app=web", 1_000));
+    }
+
+    #[test]
+    fn reads_that_differ_only_in_a_value_are_one_operation_across_periods() {
+        let start = Instant::now();
+        let top = TopClients::new(start);
+        let output = ResponseOutput { bytes: 1, objects: 4, unscanned_events: 3_000 };
+        for (selector, minute) in
+            [("app=a,pod=1,try=1", 1), ("app=a,pod=2,try=1", 2), ("app=a,pod=3,try=2", 6)]
+        {
+            let request = list("runner", selector);
+            top.add(&request, super::usage(&request, FINISHED, output), start + Duration::from_mins(minute));
+        }
+        let report = top.report(start + Duration::from_mins(7));
+        let [operation] = report.clients[0].operations.as_slice() else { panic!("{report:?}") };
+        assert_eq!(operation.label_selector.as_str(), "app=a,pod=*,try=*");
+        assert_eq!((operation.usage.sent, operation.usage.not_scanned), (12, 9_000));
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tokio::runtime::Handle;
 use weir_core::message::ObjectCount;
-use weir_core::{MirrorId, SlotSet};
+use weir_core::{GroupResource, MirrorId, SlotSet};
 use weir_proxy::{Backing, Mirrors, Peers};
 use weir_shard_node::{Host, MemoryHolder};
 
@@ -50,6 +50,12 @@ impl MirrorOwner {
             }
         });
         mirrors.collect()
+    }
+
+    /// `None` without a mirror of nodes, and in a shard node. It needs a blocking thread.
+    pub(super) fn cluster_nodes(&self) -> Option<usize> {
+        let Self::Proxy(mirrors, _) = self else { return None };
+        Handle::current().block_on(mirrors.object_count(&GroupResource::parse("nodes")))
     }
 
     pub(super) fn local_replicas(&self) -> Vec<LocalReplica> {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use weir_proxy::{Observer, PassReason, PassedTotal, RequestTotal, Source};
 
 use super::causes::{Explanation, explain};
-use super::remedies::Remedies;
+use super::remedies::{Remedies, Settings};
 use crate::report::status::{Cause, Passed, ReasonCount, Requests, Resource};
 use crate::report::text::Text;
 
@@ -76,10 +76,10 @@ pub(super) fn by_resource(counters: &Counters) -> Vec<Resource> {
 }
 
 /// The passed requests by reason, most frequent first.
-pub(super) fn by_reason(totals: &[PassedTotal], mirror_flag: &[Text]) -> Vec<Passed> {
+pub(super) fn by_reason(totals: &[PassedTotal], settings: &Settings) -> Vec<Passed> {
     let reasons = rank(totals, |total| total.pass.reason().label()).into_iter().map(|(reason, totals)| {
         let causes = rank(totals.iter().copied(), |total| total.pass);
-        let causes: Vec<_> = causes.iter().map(|(_, totals)| describe_cause(totals, mirror_flag)).collect();
+        let causes: Vec<_> = causes.iter().map(|(_, totals)| describe_cause(totals, settings)).collect();
         let explanations: Vec<_> = causes.iter().map(|cause| cause.explanation.as_str()).collect();
         let explanation = explanations.join(" ").into();
         Passed { reason: reason.into(), requests: count(&totals), explanation, causes }
@@ -88,11 +88,15 @@ pub(super) fn by_reason(totals: &[PassedTotal], mirror_flag: &[Text]) -> Vec<Pas
 }
 
 /// `totals` have one cause, and are not empty.
-fn describe_cause(totals: &[&PassedTotal], mirror_flag: &[Text]) -> Cause {
+fn describe_cause(totals: &[&PassedTotal], settings: &Settings) -> Cause {
     let reads = totals.iter().copied().filter(|total| Source::Passed(total.pass.reason()).is_read());
     let resources = rank(reads, |total| total.resource.clone());
     let counts = resources.iter().map(|(resource, totals)| (&**resource, count(totals)));
-    let Explanation { cause, remedy } = explain(totals[0].pass, &Remedies::new(counts, mirror_flag));
+    let Explanation { cause, remedy } = explain(totals[0].pass, &Remedies::new(counts, settings));
+    let remedy = remedy.map(|remedy| match settings.chart.and_then(|chart| chart.values_for(&remedy)) {
+        Some(values) => format!("{remedy} {values}."),
+        None => remedy,
+    });
     Cause {
         requests: count(totals),
         explanation: cause.into(),
@@ -194,7 +198,7 @@ mod tests {
                 pass,
                 requests,
             }),
-            &[],
+            &Settings::default(),
         );
         let rows: Vec<_> = passed.iter().map(|row| (row.reason.as_str(), row.requests)).collect();
         assert_eq!(rows, [("not mirrored", 9), ("not a read of objects", 2)]);
@@ -222,7 +226,7 @@ mod tests {
                 pass,
                 requests,
             }),
-            &[],
+            &Settings::default(),
         );
         let [protobuf, table] = passed[0].causes.as_slice() else { panic!("{passed:?}") };
         assert_eq!(protobuf.remedy, Some("Add --preload pods:protobuf,deployments.apps:protobuf.".into()));

@@ -1,13 +1,17 @@
 //! The document at `/status`. Every peer may read it, so it has no users and no selectors.
 
+mod sum;
+
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::sum::{Pod, add, merge};
 use super::text::Text;
 use super::validity::Validity;
 
-/// The state of one process. Counts begin at its start.
+/// The state of one process, or the sum of several. Counts begin at the start of each.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct StatusReport {
@@ -17,6 +21,12 @@ pub(crate) struct StatusReport {
     pub(crate) ready: bool,
     pub(crate) failing_checks: Vec<Text>,
     pub(crate) uptime_seconds: u64,
+    /// In a sum, the pods that were asked.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) pods: Vec<Pod>,
+    /// The largest gain first.
+    #[serde(default)]
+    pub(crate) work: Vec<Work>,
     /// `None` if the process does not serve clients.
     pub(crate) requests: Option<Requests>,
     /// The requests with a status of 400 or more, by the metrics' label `code`. `None` without `requests`.
@@ -50,6 +60,38 @@ pub(crate) struct StatusReport {
     pub(crate) preload_flag: Vec<Text>,
 }
 
+/// The work that mirrors have done for one resource, and the work that they have caused.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Work {
+    pub(crate) resource: Text,
+    /// The objects and watch events that mirrors have sent.
+    pub(crate) sent: u64,
+    /// The Events that etcd did not have to scan.
+    pub(crate) not_scanned: u64,
+    /// The objects and watch events that weir has read for itself.
+    pub(crate) read_upstream: u64,
+    /// The Events that etcd has scanned for weir.
+    pub(crate) scanned_upstream: u64,
+}
+
+impl Work {
+    /// One row for each resource that has any work, with the largest gain first.
+    pub(crate) fn by_resource(rows: impl IntoIterator<Item = Self>) -> Vec<Self> {
+        let mut rows = merge(rows, |row| row.resource.clone(), |total, row| total.add(&row));
+        rows.retain(|row| row.sent > 0 || row.not_scanned > 0 || row.read_upstream > 0);
+        rows.sort_by_key(|row| Reverse((row.sent.max(row.not_scanned), row.read_upstream)));
+        rows
+    }
+
+    pub(crate) fn add(&mut self, other: &Self) {
+        add(&mut self.sent, other.sent);
+        add(&mut self.not_scanned, other.not_scanned);
+        add(&mut self.read_upstream, other.read_upstream);
+        add(&mut self.scanned_upstream, other.scanned_upstream);
+    }
+}
+
 /// How the mirrors fit in the memory limit.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -76,7 +118,8 @@ pub(crate) struct Requests {
     pub(crate) listed_upstream: u64,
     /// Requests of any kind that were passed through.
     pub(crate) passed: u64,
-    /// The hits that were not listed upstream, less weir's own requests to the apiserver. Negative if weir has added load.
+    /// The hits that were not listed upstream, less weir's own requests to the apiserver. It weighs a health probe like
+    /// a list, so no page shows it.
     pub(crate) saved: i64,
 }
 
@@ -157,6 +200,12 @@ pub(crate) struct Retry {
     /// From the first failure to the last.
     pub(crate) seconds: u64,
     pub(crate) seconds_since_failure: u64,
+    /// Whether it has succeeded since the last failure. Absent in the report of 0.7.
+    #[serde(default)]
+    pub(crate) recovered: bool,
+    /// Whether it has failed for long enough that the log has its error. Absent in the report of 0.7.
+    #[serde(default)]
+    pub(crate) logged: bool,
 }
 
 /// The reads of one resource.

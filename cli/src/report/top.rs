@@ -1,9 +1,12 @@
 //! The document at `/top`. It names users and selectors, so only loopback peers may read it.
 
+mod sum;
+
 use std::ops::AddAssign;
 
 use serde::{Deserialize, Serialize};
 
+use super::sum::{Pod, add};
 use super::text::Text;
 
 /// The most clients in a report.
@@ -15,6 +18,9 @@ pub(crate) const MAX_CLIENTS: u8 = 100;
 pub(crate) struct TopReport {
     /// How far back the counts go.
     pub(crate) window_seconds: u64,
+    /// In a sum, the pods that were asked.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) pods: Vec<Pod>,
     /// The exact usage of all clients, listed or not.
     pub(crate) total: Usage,
     /// Most expensive first.
@@ -37,7 +43,7 @@ pub(crate) struct Client {
     pub(crate) operations: Vec<Operation>,
 }
 
-/// A client's requests with one verb, resource, namespace and set of selectors.
+/// A client's requests with one verb, resource, namespace and shape of selectors. A value in which they differ is `*`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Operation {
@@ -54,8 +60,9 @@ pub(crate) struct Operation {
     pub(crate) max_uncounted_cost: u64,
 }
 
-/// An amount of requests and response bytes.
+/// An amount of requests, and their output.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub(crate) struct Usage {
     /// The bytes, plus a fixed amount for each request.
     pub(crate) cost: u64,
@@ -65,14 +72,22 @@ pub(crate) struct Usage {
     /// Requests with a status of 400 or more.
     pub(crate) failed: u64,
     pub(crate) bytes: u64,
+    /// The objects and watch events that mirrors have sent.
+    #[serde(default)]
+    pub(crate) sent: u64,
+    /// The Events that etcd did not have to scan.
+    #[serde(default)]
+    pub(crate) not_scanned: u64,
 }
 
 impl AddAssign for Usage {
     fn add_assign(&mut self, other: Self) {
-        self.cost += other.cost;
-        self.requests += other.requests;
-        self.passed += other.passed;
-        self.failed += other.failed;
-        self.bytes += other.bytes;
+        add(&mut self.cost, other.cost);
+        add(&mut self.requests, other.requests);
+        add(&mut self.passed, other.passed);
+        add(&mut self.failed, other.failed);
+        add(&mut self.bytes, other.bytes);
+        add(&mut self.sent, other.sent);
+        add(&mut self.not_scanned, other.not_scanned);
     }
 }

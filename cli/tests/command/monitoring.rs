@@ -195,6 +195,9 @@ async fn status_shows_what_is_served_and_passed_and_why() {
         columns(&status["mirrors"], &["resource", "encoding", "objects"]),
         json!([["configmaps", "json", 1]])
     );
+    let work =
+        columns(&status["work"], &["resource", "sent", "readUpstream", "notScanned", "scannedUpstream"]);
+    assert_eq!(work[0], json!(["configmaps", 4, 1, 0, 0]));
     assert_eq!(columns(&status["shards"], &["index", "state"]), json!([[0, "local"], [1, "local"]]));
     for field in ["objects", "bytes"] {
         assert_eq!(sum(&status["shards"], field), sum(&status["mirrors"], field), "{field}");
@@ -203,6 +206,7 @@ async fn status_shows_what_is_served_and_passed_and_why() {
         &stdout(&["status", "--admin", &served.admin]),
         &[
             "(serve), ready, up",
+            "RESOURCE SENT READ UPSTREAM configmaps 4 1",
             "served by mirrors 4 hit ratio 57.1%",
             "failed 1 1 with status 400",
             "configmaps 6 66.6% 0 1 encoding 1 secrets 1 0.0% 0 1 not mirrored 1",

@@ -260,8 +260,10 @@ impl Handover {
             plan.frames.omit_columns();
         }
         let guards = BodyGuards { mirror: self.in_use.take(), grant: self.grant.take(), audit: None };
+        let quiet_since = last_sent.unwrap_or(self.received);
         Some(
-            watch::moved_watch(*plan, &self.guard, last_sent.unwrap_or(self.received)).with_guards(|| guards),
+            watch::moved_watch(*plan, &self.guard, quiet_since, &self.parts.extensions)
+                .with_guards(|| guards),
         )
     }
 }

@@ -5,6 +5,7 @@ mod grace;
 mod lists;
 mod memory;
 mod quiet;
+mod scans;
 mod watches;
 
 use std::sync::{Arc, OnceLock};
@@ -25,6 +26,7 @@ use crate::mirror::poller_waits::PollerWait;
 use crate::mirror::proofs::{PROOF_TIMEOUT, Proof};
 use crate::mirror::segment_cache::MirrorSegments;
 use crate::mirror::{Mirror, UsageGuard};
+use crate::observe::OutputCounter;
 use crate::pass::Pass;
 use crate::peers::feeds::PROVE_RPC_TIMEOUT;
 use crate::request::{ResponseFormat, Target};
@@ -150,12 +152,17 @@ impl MirrorRead<'_> {
         let proof = (intent == GetIntent::Point(Freshness::Consistent)).then_some(Proof::Revision);
         match get::get(&self.mirror, key, intent).await {
             Ok(object) => {
+                self.output().add_objects(1);
                 let body = list::object(self.mirror.spec(), &object, self.format);
                 let (body, is_compressed) = self.compress(body).await;
                 Ok(Verdict::Respond(self.respond(body, is_compressed, None, proof)))
             }
             Err(pass) => Ok(Verdict::declined(pass, self.context.request, ListSize::Object)),
         }
+    }
+
+    fn output(&self) -> OutputCounter {
+        OutputCounter::of(&self.context.parts.extensions)
     }
 
     /// Takes a fallback permit for a list that goes upstream for this read, without waiting.

@@ -62,8 +62,8 @@ pub(crate) enum Next {
 /// The result of reading only the hub.
 #[derive(Debug)]
 pub(crate) enum FromHub {
-    /// The next events, encoded.
-    Encoded(Arc<[Bytes]>),
+    /// The next events, encoded, and their number.
+    Encoded(Arc<[Bytes]>, usize),
     /// No new events.
     Nothing,
     /// The hub cannot serve this cursor. Call [`HubFollower::advance`].
@@ -146,7 +146,8 @@ impl HubFollower {
             Ok(run) => run,
             Err(Read::Events(events)) => {
                 let Some((first, last)) = events.first().zip(events.last()) else { return FromHub::Nothing };
-                let run = Run { events: first.rv..=last.rv, coding, parts: encode(&events) };
+                let run =
+                    Run { events: first.rv..=last.rv, count: events.len(), coding, parts: encode(&events) };
                 self.lease.share(run.clone());
                 run
             }
@@ -155,7 +156,7 @@ impl HubFollower {
         };
         self.cursor = *run.events.end();
         self.replay = None;
-        FromHub::Encoded(run.parts)
+        FromHub::Encoded(run.parts, run.count)
     }
 
     /// Reads the next events from the hub or the shards' logs. Waits only for shards and a replay permit,

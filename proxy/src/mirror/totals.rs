@@ -1,7 +1,7 @@
-//! Asks the shard nodes for the objects of each mirror, for a proxy's status report.
+//! Counts the objects of mirrors, for a proxy's status report and for the metric of the cluster's nodes.
 //!
-//! A node keeps the total of a store up to date, so a `Count` of a whole shard scans nothing. The nodes are asked
-//! only while somebody reads the report. A local replica is never asked, since it would scan for one shard's part.
+//! A node keeps the total of a store up to date, so a `Count` of a whole shard scans nothing. For the report, the nodes are
+//! asked only while somebody reads it. A local replica is not asked then, since it would scan for one shard's part.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,10 +10,10 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 use weir_core::interest::Interest;
 use weir_core::message::{CountRequest, ObjectCount, ShardReadError};
-use weir_core::{MirrorId, SlotSet};
+use weir_core::{GroupResource, MirrorId, SlotSet};
 
 use super::registry::Mirrors;
 use crate::shards::Shards;
@@ -45,6 +45,16 @@ impl Mirrors {
             Some(async move { (entry.id.clone(), mirror.totals.get(count(mirror.shards()), deadline).await) })
         });
         stream::iter(totals).buffer_unordered(MAX_CONCURRENT).collect().await
+    }
+
+    /// The number of a resource's objects, if it has a mirror that can tell in time. That is no use of the mirror.
+    pub async fn object_count(&self, resource: &GroupResource) -> Option<usize> {
+        let entries = self.running.all();
+        let mut own = entries.iter().filter(|entry| entry.id.group_resource() == *resource);
+        let mirror = own.find_map(|entry| entry.ready())?;
+        let everything = Arc::new(Interest::everything());
+        let counted = mirror.shards().count_from(&everything, mirror.newest()?, None, usize::MAX);
+        Some(timeout(TIMEOUT, counted).await.ok()?.ok()?.objects)
     }
 }
 

@@ -8,6 +8,7 @@ use tracing::info;
 use weir_daemon::escape;
 use weir_daemon::telemetry::ACCESS_LOG_TARGET;
 
+use super::output::ResponseOutput;
 use super::record::{RequestRecord, RequestSink, Stage};
 
 /// Logs each request when its response has ended.
@@ -15,7 +16,7 @@ use super::record::{RequestRecord, RequestSink, Stage};
 pub struct AccessLog;
 
 impl RequestSink for AccessLog {
-    fn record(&self, request: &RequestRecord, stage: Stage, _new_bytes: u64) {
+    fn record(&self, request: &RequestRecord, stage: Stage, _new: ResponseOutput) {
         let Stage::Finished { duration, bytes } = stage else { return };
         info!(
             target: ACCESS_LOG_TARGET,

@@ -16,6 +16,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::histogram::Histogram;
 use weir_core::request_info::{RequestInfo, Verb};
 
+use super::output::ResponseOutput;
 use super::record::Source;
 use crate::pass::Pass;
 
@@ -94,7 +95,7 @@ pub(super) struct Series {
     passes: Mutex<BTreeMap<Pass, u64>>,
     /// The successful watches from a mirror whose initial events came from the apiserver.
     listed_upstream: AtomicU64,
-    bytes: AtomicU64,
+    output: Mutex<ResponseOutput>,
     durations: Histogram,
 }
 
@@ -179,6 +180,17 @@ impl RequestMetrics {
         totals
     }
 
+    pub(super) fn work(&self) -> BTreeMap<Arc<str>, ResponseOutput> {
+        let mut totals: BTreeMap<Arc<str>, ResponseOutput> = BTreeMap::new();
+        for series in self.all() {
+            let output = *series.output.lock();
+            if output.objects > 0 || output.unscanned_events > 0 {
+                *totals.entry(series.resource.clone()).or_default() += output;
+            }
+        }
+        totals
+    }
+
     pub(super) fn failed(&self) -> BTreeMap<String, u64> {
         let mut totals = BTreeMap::new();
         for series in self.all() {
@@ -212,8 +224,19 @@ impl RequestMetrics {
 
     pub(super) fn encode_bytes(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
         for series in self.all() {
-            let bytes = ConstCounter::new(series.bytes.load(Ordering::Relaxed));
+            let bytes = ConstCounter::new(series.output.lock().bytes);
             bytes.encode(encoder.encode_family(&series.labels())?)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn encode_work(
+        &self,
+        mut encoder: MetricEncoder<'_>,
+        unit: fn(&ResponseOutput) -> u64,
+    ) -> fmt::Result {
+        for (resource, output) in self.work().iter().filter(|(_, output)| unit(output) > 0) {
+            ConstCounter::new(unit(output)).encode(encoder.encode_family(&[("resource", &**resource)])?)?;
         }
         Ok(())
     }
@@ -253,7 +276,7 @@ impl Table {
             requests: Mutex::default(),
             passes: Mutex::default(),
             listed_upstream: AtomicU64::new(0),
-            bytes: AtomicU64::new(0),
+            output: Mutex::default(),
             durations: Histogram::new(BUCKETS),
         });
         self.by_resource.entry(series.resource.clone()).or_default().push(series.clone());
@@ -263,8 +286,8 @@ impl Table {
 }
 
 impl Series {
-    pub(super) fn add_bytes(&self, bytes: u64) {
-        self.bytes.fetch_add(bytes, Ordering::Relaxed);
+    pub(super) fn add_output(&self, output: ResponseOutput) {
+        *self.output.lock() += output;
     }
 
     pub(super) fn add_duration(&self, duration: Duration) {
@@ -304,7 +327,7 @@ impl Series {
             source: self.source,
             requests: requests.iter().map(|(_, count)| count).sum(),
             succeeded: succeeded.map(|(_, count)| count).sum(),
-            bytes: self.bytes.load(Ordering::Relaxed),
+            bytes: self.output.lock().bytes,
         }
     }
 }

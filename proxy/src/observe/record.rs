@@ -12,6 +12,7 @@ use weir_core::bearer_token;
 use weir_core::query::Query;
 use weir_core::request_info::RequestInfo;
 
+use super::output::ResponseOutput;
 use crate::audit::context::AUDIT_ID;
 use crate::auth::certificate::CertificateUser;
 use crate::flow_control::identity_of;
@@ -23,9 +24,9 @@ pub(super) const MAX_TEXT_BYTES: usize = 256;
 
 /// A reader of every request's record.
 pub trait RequestSink: Debug + Send + Sync + 'static {
-    /// Takes one stage of a request. `new_bytes` are the bytes of its body that no earlier stage has reported.
+    /// Takes one stage of a request. `new` is the output that no earlier stage has reported.
     /// It runs on the request's path, and must not call [`Observer::flush`](super::Observer::flush).
-    fn record(&self, request: &RequestRecord, stage: Stage, new_bytes: u64);
+    fn record(&self, request: &RequestRecord, stage: Stage, new: ResponseOutput);
 }
 
 /// The progress of a request.

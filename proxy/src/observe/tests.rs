@@ -18,8 +18,8 @@ const SECOND: Duration = Duration::from_secs(1);
 struct Recorder(Mutex<Vec<(RequestRecord, Stage, u64)>>);
 
 impl RequestSink for Recorder {
-    fn record(&self, request: &RequestRecord, stage: Stage, new_bytes: u64) {
-        self.0.lock().push((request.clone(), stage, new_bytes));
+    fn record(&self, request: &RequestRecord, stage: Stage, new: ResponseOutput) {
+        self.0.lock().push((request.clone(), stage, new.bytes));
     }
 }
 

@@ -19,6 +19,10 @@ pub(crate) enum InitialEvents {
 }
 
 impl InitialEvents {
+    pub(crate) fn is_from_mirror(&self) -> bool {
+        matches!(self, Self::Mirror(_))
+    }
+
     /// The next batch of objects. Empty at the end.
     pub(crate) async fn next(&mut self) -> Result<Vec<Arc<Object>>, BoxError> {
         match self {

@@ -21,6 +21,7 @@ use super::gzip;
 use super::pretty::Indenter;
 use super::shared::{ItemSource, SharedSegments};
 use crate::mirror::segment_cache::{Framing, MirrorSegments};
+use crate::observe::OutputCounter;
 use crate::request::ResponseFormat;
 use crate::shards::item::{Item, items_of, objects_of};
 use crate::shards::snapshot::{Snapshot, batch_of};
@@ -79,6 +80,7 @@ pub(crate) struct ListStream {
     declared_bytes: Option<u64>,
     /// `None` for protobuf, whose items need no state.
     json: Option<json::ItemEncoder>,
+    output: OutputCounter,
 }
 
 /// An error that aborts a list body midway.
@@ -185,7 +187,13 @@ impl ListStream {
             tail: Some(tail),
             declared_bytes,
             json,
+            output: OutputCounter::default(),
         }
+    }
+
+    /// Counts the objects in `output`, as they are sent.
+    pub(crate) fn with_output(self, output: OutputCounter) -> Self {
+        Self { output, ..self }
     }
 
     pub(crate) fn body(mut self) -> ProxyBody {
@@ -244,6 +252,7 @@ impl ListStream {
         let chunk = if let Some(segments) = &mut self.segments {
             let Some(segment) = segments.next(&mut self.items).await? else { return self.end() };
             count_down(&mut self.declared_bytes, segment.items.iter().map(Item::list_bytes))?;
+            self.output.add_objects(segment.items.len());
             segments.block(segment, encode).await?
         } else {
             let objects = self.items.next().await?;
@@ -251,6 +260,7 @@ impl ListStream {
                 return self.end();
             }
             count_down(&mut self.declared_bytes, objects.iter().map(|object| list_item_bytes(object)))?;
+            self.output.add_objects(objects.len());
             encode(&objects)
         };
         self.has_sent_items = true;

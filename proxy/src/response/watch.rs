@@ -34,6 +34,7 @@ use crate::hub::Coding;
 use crate::hub::follow::{FromHub, HubFollower, Next};
 use crate::merge::End;
 use crate::mirror::segment_cache::{Framing, MirrorSegments};
+use crate::observe::OutputCounter;
 pub(crate) use frames::EventEncoder;
 
 /// The size from which it pays to compress a run of events that several watches send.
@@ -77,6 +78,7 @@ struct WatchStream {
     coding: Coding,
     /// Set while a compressed watch sends initial events that others can share.
     segments: Option<Box<SharedSegments>>,
+    output: OutputCounter,
 }
 
 /// Builds the response body for a watch, and charges its initial events to the client. With a `cache`, the chunks are
@@ -88,6 +90,7 @@ pub(crate) fn watch(
     request: &Extensions,
 ) -> ProxyBody {
     let mut stream = WatchStream::new(plan, request.get().copied());
+    stream.output = OutputCounter::of(request);
     stream.work = request.get().map(ConnectionClient::begin_work);
     if let Some(cache) = cache {
         stream.coding = Coding::Gzip;
@@ -100,8 +103,14 @@ pub(crate) fn watch(
 }
 
 /// The rest of a watch that upstream has served so far, and whose client has had no event since `quiet_since`.
-pub(crate) fn moved_watch(plan: WatchPlan, guard: &RequestGuard, quiet_since: Instant) -> ProxyBody {
+pub(crate) fn moved_watch(
+    plan: WatchPlan,
+    guard: &RequestGuard,
+    quiet_since: Instant,
+    request: &Extensions,
+) -> ProxyBody {
     let mut stream = WatchStream::new(plan, None);
+    stream.output = OutputCounter::of(request);
     stream.next_bookmark = stream.next_bookmark.map(|due| due.min(quiet_since + BOOKMARK_INTERVAL));
     stream.set_guard(guard);
     stream.body()
@@ -133,6 +142,7 @@ impl WatchStream {
             work: None,
             coding: Coding::Identity,
             segments: None,
+            output: OutputCounter::default(),
         };
         stream.next_bookmark = stream.schedule();
         let WatchPlan { drain_deadline, initial, bookmarks, .. } = &stream.plan;
@@ -175,7 +185,10 @@ impl WatchStream {
                 return Ok(self.drain_chunk());
             }
             match if is_bookmark_due { FromHub::Unknown } else { self.read_hub() } {
-                FromHub::Encoded(parts) => return Ok(Some(parts.into())),
+                FromHub::Encoded(parts, events) => {
+                    self.output.add_objects(events);
+                    return Ok(Some(parts.into()));
+                }
                 FromHub::Nothing => {
                     self.work.take_if(|_| self.plan.frames.is_shareable());
                     poll_fn(|context| self.poll_idle(context)).await;
@@ -226,7 +239,10 @@ impl WatchStream {
     /// Encodes events or the expiry error, with an optional bookmark. `None` if there is nothing to send.
     fn encode(&mut self, next: Next, has_bookmark: bool) -> Option<Segments> {
         let mut chunk = match next {
-            Next::Events(events) => self.plan.frames.events(&events),
+            Next::Events(events) => {
+                self.output.add_objects(events.len());
+                self.plan.frames.events(&events)
+            }
             Next::Ended(End::Over) if self.plan.follower.is_stale() => {
                 // The mirror was given up, so the client resumes upstream. The bookmark is due as in `drain_chunk`.
                 (self.is_finished, self.baseline) = (true, ResourceVersion::ZERO);
@@ -278,11 +294,16 @@ impl WatchStream {
             self.plan.frames.push(objects.iter().map(|object| (EventKind::Added, &**object)), &mut chunk);
             chunk
         };
-        // The size of the next objects, and their chunk.
+        let is_from_mirror = initial.is_from_mirror();
+        // The number and size of the next objects, and their chunk.
         let next = async {
             if let Some(segments) = &mut self.segments {
                 let Some(segment) = segments.next(initial).await? else { return Ok(None) };
-                return Ok(Some((segment.length(), segments.block(segment, encode).await?)));
+                return Ok(Some((
+                    segment.items.len(),
+                    segment.length(),
+                    segments.block(segment, encode).await?,
+                )));
             }
             let objects = initial.next().await?;
             let chunk = match self.coding {
@@ -290,14 +311,21 @@ impl WatchStream {
                 Coding::Identity => encode(&objects),
                 Coding::Gzip => own_block(&encode(&objects)).await,
             };
-            Ok::<_, BoxError>(Some((objects.iter().map(|object| object.bytes().len()).sum(), chunk)))
+            Ok::<_, BoxError>(Some((
+                objects.len(),
+                objects.iter().map(|object| object.bytes().len()).sum(),
+                chunk,
+            )))
         };
         let next = tokio::select! {
             biased;
             () = self.plan.drain_deadline.wait_final() => return Ok(None),
             next = next => next?,
         };
-        let Some((bytes, chunk)) = next else { return Ok(Some(self.end_initial_events())) };
+        let Some((objects, bytes, chunk)) = next else { return Ok(Some(self.end_initial_events())) };
+        if is_from_mirror {
+            self.output.add_objects(objects);
+        }
         if let Some(charge) = &mut self.charge {
             charge.add(bytes);
         }

@@ -114,6 +114,8 @@ type running struct {
 	*client.Client
 	// reader is the process that reads from the apiserver.
 	reader *cluster.Process
+	// server is the process that serves clients.
+	server *cluster.Process
 }
 
 // startWeir starts `weir serve`, or a shard node and a proxy, as the user of a token. Only the process that serves
@@ -142,7 +144,7 @@ func startWeir(t *testing.T, sharded bool, token, mirror string, extra ...string
 	// Only slow reviews are repeated, because the tests keep mirrors from loading.
 	through := client.New(endpoint, cluster.AdminToken, "names").WithRepeats(client.SlowReview)
 	t.Cleanup(through.Close)
-	return running{through, reader}
+	return running{through, reader, server}
 }
 
 func startProcess(t *testing.T, command string, common []string, own ...string) (*cluster.Process, string) {

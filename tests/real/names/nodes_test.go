@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"slices"
 	"testing"
 
 	"weir.dev/tests/real/internal/client"
@@ -51,10 +52,20 @@ func TestDoctorNamesNodesThatDoNotReadFromWeir(t *testing.T) {
 
 	watchOwnNode("kube-proxy/v1", "one")
 	watchOwnNode("routed-pod/v1", "two")
-	doctor(t, config).expect(t, "warning", description, "these do not: two; the forwarder is not ready on two")
+	doctor(t, config).expect(t, "warning", description, "kube-proxy is direct on two; the forwarder is not ready on two")
 	watchOwnNode("kubelet/v1", "two")
 	watchOwnNode("kube-proxy/v1", "two")
+	problems := doctor(t, config, "--only-problems")
+	problems.expect(t, "warning", description, "kubelet is direct on one")
+	if slices.ContainsFunc(problems, func(c check) bool { return c.Result == "success" }) {
+		t.Errorf("not only problems: %+v", problems)
+	}
+	createUntilEnd(t, pods, "kube-apiserver-one", `"component": "kube-apiserver"`, `"spec": {"nodeName": "one", %s}`, spec)
 	doctor(t, config).expect(t, "success", description, "2 of 2 (kube-proxy on 2, kubelet on 1)")
 	server.reader.Kill()
 	doctor(t, config).expect(t, "warning", description, "connection refused")
+	if _, err := admin.Write(t.Context(), http.MethodPatch, r.path("pods/weir-serve/status"), []byte(`{"status": {"conditions": []}}`)); err != nil {
+		t.Fatal(err)
+	}
+	doctor(t, config).expect(t, "warning", description, "weir is down")
 }

@@ -92,11 +92,11 @@ func (f *forwarded) testMove(t *testing.T) {
 
 	sh(t, "NODE=node1\n"+block(t, kubeadmGuide, "OnDelete"))
 	f.assertAtWeir(t, 1)
-	assertContains(t, follow(t, kubeProxyGuide, "weir doctor"), "‼ 1 of 2 nodes read from weir", "these do not: node2")
+	assertContains(t, follow(t, kubeProxyGuide, "weir doctor"), "‼ 1 of 2 nodes read from weir", "kube-proxy is direct on node2")
 
 	follow(t, kubeadmGuide, `"RollingUpdate"`)
 	f.assertAtWeir(t, ownNodes)
-	assertContains(t, follow(t, kubeProxyGuide, "weir doctor"), "√ all nodes read from weir: 2 of 2", "No check failed.")
+	assertContains(t, follow(t, kubeProxyGuide, "weir doctor"), "√ all nodes read from weir, except their kubelets: 2 of 2", "No check failed.")
 }
 
 func (f *forwarded) testRollout(t *testing.T) {

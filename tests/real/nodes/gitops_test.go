@@ -47,7 +47,7 @@ func TestGitOps(t *testing.T) {
 	sh(t, "NODE=node1\n"+block(t, kubeadmGuide, "OnDelete"))
 	await(t, "kube-proxy at weir", func() error {
 		out, err := shell.Run(block(t, kubeadmGuide, "weir doctor"))
-		return errorUnless(err == nil && strings.Contains(out, "√ all nodes read from weir: 1 of 1"), "%v\n%s", err, out)
+		return errorUnless(err == nil && strings.Contains(out, "√ all nodes read from weir, except their kubelets: 1 of 1"), "%v\n%s", err, out)
 	})
 	if sh(t, readCA) != ca {
 		t.Error("the CA has changed")

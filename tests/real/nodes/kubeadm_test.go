@@ -106,7 +106,7 @@ func (r *kubeadmRun) testInstall(t *testing.T) {
 func (r *kubeadmRun) testMove(t *testing.T) {
 	assertContains(t, r.follow(t, "--tls-server-name"), "ok")
 	r.follow(t, "OnDelete")
-	r.awaitDoctor(t, "‼ 1 of 2 nodes read from weir\n    these do not: node1\n")
+	r.awaitDoctor(t, "‼ 1 of 2 nodes read from weir\n    kube-proxy is direct on node1\n")
 	r.follow(t, `"RollingUpdate"`)
 	r.assertAtWeir(t, 2, 0)
 
@@ -211,11 +211,13 @@ func (r *kubeadmRun) assertAtWeir(t *testing.T, kubeProxies, kubelets int) {
 	})
 	switch {
 	case kubeProxies == 0 && kubelets > 0:
-		r.awaitDoctor(t, fmt.Sprintf("‼ 0 of %d nodes read from weir", r.joined), "only the kubelet does on node2, node3")
+		r.awaitDoctor(t, fmt.Sprintf("‼ 0 of %d nodes read from weir", r.joined), "the Cilium agent is direct on node1, node2, node3\n")
 	case kubeProxies == 0:
-		r.awaitDoctor(t, fmt.Sprintf("‼ 0 of %d nodes read from weir\n    these do not: node1, node2\n", r.joined))
+		r.awaitDoctor(t, fmt.Sprintf("‼ 0 of %d nodes read from weir\n    kube-proxy or the Cilium agent is direct on node1, node2\n", r.joined))
 	case kubelets == 0:
-		r.awaitDoctor(t, fmt.Sprintf("√ all nodes read from weir: %d of %[1]d (kube-proxy on %[1]d)", r.joined))
+		r.awaitDoctor(t, fmt.Sprintf("√ all nodes read from weir, except their kubelets: %d of %[1]d (kube-proxy on %[1]d)", r.joined))
+	case kubelets < r.joined-1:
+		r.awaitDoctor(t, fmt.Sprintf("‼ %d of %d nodes read from weir\n    kubelet is direct on node", kubelets+1, r.joined))
 	default:
 		r.awaitDoctor(t, fmt.Sprintf("√ all nodes read from weir: %d of %[1]d (kube-proxy on %[1]d, kubelet on %d)", r.joined, kubelets))
 	}

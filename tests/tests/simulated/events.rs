@@ -5,6 +5,7 @@ mod costs;
 mod expiry;
 mod quiet;
 mod twin;
+mod work;
 
 use std::time::Duration;
 

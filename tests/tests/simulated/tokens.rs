@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use weir_proxy::{Observer, RequestRecord, RequestSink, Stage};
+use weir_proxy::{Observer, RequestRecord, RequestSink, ResponseOutput, Stage};
 use weir_sim::User;
 
 use crate::client::Client;
@@ -17,7 +17,7 @@ const JWT: &str = "e30.eyJzdWIiOiJzeXN0ZW06c2VydmljZWFjY291bnQ6c2hvcDpvcGVyYXRvc
 struct Records(Mutex<Vec<RequestRecord>>);
 
 impl RequestSink for Records {
-    fn record(&self, request: &RequestRecord, stage: Stage, _new_bytes: u64) {
+    fn record(&self, request: &RequestRecord, stage: Stage, _new: ResponseOutput) {
         if matches!(stage, Stage::Finished { .. }) {
             self.0.lock().unwrap().push(request.clone());
         }

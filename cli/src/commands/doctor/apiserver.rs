@@ -5,7 +5,7 @@ use http::StatusCode;
 use weir_upstream::{Connection, Role, Upstream};
 
 use super::report::{Check, Outcome, Report, causes};
-use super::requests::{self, RequestError, Session};
+use crate::cluster::requests::{self, RequestError, Session};
 use crate::version_check::{NEWEST_TESTED, OLDEST_SUPPORTED, is_unsupported, is_untested};
 
 const RENEW: &str = "renew the token or client certificate in the kubeconfig; `kubectl auth whoami` tests it";
@@ -39,18 +39,19 @@ pub(super) async fn check(upstream: &Upstream, report: &mut Report) -> Option<Se
 }
 
 async fn check_connection(connection: Connection, checks: &mut Vec<Check>) -> Option<Session> {
-    let accepts = Check::new(format!("{} accepts weir's credentials", connection.instance().name()));
-    let user = match requests::own_user(&connection).await {
-        Ok(user) => user["username"].as_str().unwrap_or_default().to_owned(),
+    let name = connection.instance().name().to_owned();
+    let accepts = Check::new(format!("{name} accepts weir's credentials"));
+    let session = match Session::open(connection).await {
+        Ok(session) => session,
         Err(error) => {
-            let problem = format!("{} has not accepted weir's credentials", connection.instance().name());
+            let problem = format!("{name} has not accepted weir's credentials");
             checks.push(accepts.fail(problem, causes(&error)).with_remedy(remedy(&error)));
             return None;
         }
     };
-    checks.push(accepts.found(format!("weir is the user {user:?}")));
-    checks.push(check_release(&connection).await);
-    Some(Session { connection, user })
+    checks.push(accepts.found(format!("weir is the user {:?}", session.user)));
+    checks.push(check_release(&session.connection).await);
+    Some(session)
 }
 
 fn remedy(error: &RequestError) -> &'static str {

@@ -11,9 +11,9 @@ use std::fmt::{self, Display, Formatter};
 use http::StatusCode;
 use serde_json::Value;
 
-use super::cluster::{AS_ADMINISTRATOR, Cluster, OF_WEIR, ReadError};
-use super::objects::{self, component, is_name, labels, text};
 use super::report::{Check, causes};
+use crate::cluster::objects::{self, component, is_name, labels, text};
+use crate::cluster::{AS_ADMINISTRATOR, Cluster, OF_WEIR, ReadError};
 
 /// The checks of the chart's releases, and whether there is one.
 #[derive(Default)]

@@ -6,8 +6,8 @@ use weir_upstream::{ConnectError, ForwardError, RemoteUser, Upstream};
 
 use super::certificates;
 use super::report::{Check, causes};
-use super::requests::{self, RequestError, Session};
 use crate::args::tls::TlsArguments;
+use crate::cluster::requests::{self, RequestError, Session};
 
 /// A user without permissions, in the group by which the FlowSchema selects front-proxy checks.
 const USER: &str = "weir:nobody:doctor";

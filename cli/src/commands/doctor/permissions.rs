@@ -7,7 +7,7 @@ use weir_shard_node::{TICK_NAME, TickNamespace};
 
 use super::ProcessRole;
 use super::report::{Check, Outcome, causes};
-use super::requests::{self, RequestError, ServiceAccount, Session};
+use crate::cluster::requests::{self, RequestError, ServiceAccount, Session};
 use crate::permissions::{
     Need, PolicyRule, Role, Rule, Scope, apiserver_discovery_rule, local_authorization_role, name_for_account,
 };

@@ -16,6 +16,9 @@ const MAX_CHARACTERS: usize = 2_000;
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
     success: bool,
+    /// The number of checks, including any that are left out.
+    #[serde(skip)]
+    total: usize,
     categories: Vec<Category>,
 }
 
@@ -55,7 +58,7 @@ pub(super) enum Outcome {
 
 impl Default for Report {
     fn default() -> Self {
-        Self { success: true, categories: Vec::new() }
+        Self { success: true, total: 0, categories: Vec::new() }
     }
 }
 
@@ -63,9 +66,18 @@ impl Report {
     /// Adds a category, unless it has no checks.
     pub(super) fn add(&mut self, name: &'static str, checks: Vec<Check>) {
         self.success &= checks.iter().all(|check| check.result != Outcome::Error);
+        self.total += checks.len();
         if !checks.is_empty() {
             self.categories.push(Category { name, checks });
         }
+    }
+
+    /// Leaves out the checks that have passed.
+    pub(super) fn keep_problems(&mut self) {
+        self.categories.retain_mut(|category| {
+            category.checks.retain(|check| check.result != Outcome::Success);
+            !category.checks.is_empty()
+        });
     }
 
     /// Whether no check failed. Warnings do not count.
@@ -125,10 +137,10 @@ impl Display for Report {
             checks.iter().try_for_each(|check| check.fmt(f))?;
             writeln!(f)?;
         }
-        let checks = || self.categories.iter().flat_map(|category| &category.checks);
-        match checks().filter(|check| check.result == Outcome::Error).count() {
+        let checks = self.categories.iter().flat_map(|category| &category.checks);
+        match checks.filter(|check| check.result == Outcome::Error).count() {
             0 => writeln!(f, "No check failed."),
-            failed => writeln!(f, "{failed} of {} checks failed.", checks().count()),
+            failed => writeln!(f, "{failed} of {} checks failed.", self.total),
         }
     }
 }

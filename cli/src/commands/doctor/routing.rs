@@ -16,9 +16,9 @@ use weir_routing::{LABEL, Mode, OFF, items};
 use self::comeback::Comeback;
 use self::egress::Destination;
 use self::workloads::Workloads;
-use super::cluster::{AS_ADMINISTRATOR, Cluster, OF_WEIR, ReadError};
-use super::objects::{self, labels, some_of, text};
 use super::report::{Check, causes};
+use crate::cluster::objects::{self, labels, some_of, text};
+use crate::cluster::{AS_ADMINISTRATOR, Cluster, OF_WEIR, ReadError};
 
 const PREFERRED: &str = "weir-preferred";
 const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces";

@@ -10,17 +10,15 @@ use std::fmt::Display;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::SystemTime;
 
-use futures_util::{StreamExt, stream};
-use serde_json::Value;
-
 use self::release::Release;
 use super::certificates::check_period;
-use super::cluster::{AS_ADMINISTRATOR, CONCURRENT_READS, Cluster, OF_WEIR, ReadError};
 use super::local_authorization::LocalFlags;
-use super::objects::{self, component, some_of};
 use super::report::{Check, causes};
 use crate::admin_client;
+use crate::cluster::objects::{self, some_of};
+use crate::cluster::{AS_ADMINISTRATOR, Cluster, ReadError};
 use crate::report::status::StatusReport;
+use crate::report::sum::Summable;
 
 const CHART_ADMIN_PORT: u16 = 9090;
 
@@ -102,19 +100,15 @@ pub(super) async fn responds(admin: Option<SocketAddr>) -> bool {
 
 /// A namespace holds one release.
 async fn check_pods(cluster: &Cluster<'_>) -> Result<Running, ReadError> {
-    let path = match cluster.release_namespace() {
-        Some(namespace) => format!("/api/v1/namespaces/{namespace}/pods"),
-        None => "/api/v1/pods".to_owned(),
-    };
-    let mut pods = cluster.list(&path, OF_WEIR).await?;
-    pods.retain(runs_weir);
+    let mut pods = cluster.pods(cluster.release_namespace(), StatusReport::ROLES).await?;
+    // The checks of the chart name the others.
+    pods.retain(|pod| pod["status"]["phase"] == "Running");
     let mut running = Running::default();
     for pods in pods.chunk_by(|one, next| objects::namespace(one) == objects::namespace(next)) {
         let namespace = objects::namespace(&pods[0]);
-        let reports = stream::iter(pods).map(|pod| cluster.report(pod, "/status")).buffered(CONCURRENT_READS);
         let mut processes = Vec::new();
         let mut failures = Vec::new();
-        for (pod, report) in pods.iter().zip(reports.collect::<Vec<_>>().await) {
+        for (pod, report) in pods.iter().zip(cluster.reports(pods, StatusReport::PATH).await) {
             match report {
                 Ok(status) => {
                     processes.push(Process { name: format!("{namespace}/{}", objects::name(pod)), status });
@@ -134,12 +128,6 @@ async fn check_pods(cluster: &Cluster<'_>) -> Result<Running, ReadError> {
 
 fn unchecked(cause: impl Display) -> Check {
     Check::new("every process of weir can be checked").warn("a process of weir cannot be checked", cause)
-}
-
-fn runs_weir(pod: &Value) -> bool {
-    matches!(component(pod), "serve" | "proxy" | "shard")
-        && pod["status"]["phase"] == "Running"
-        && objects::is_active(pod)
 }
 
 async fn check_processes(

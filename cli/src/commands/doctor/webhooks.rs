@@ -3,9 +3,9 @@
 use serde_json::Value;
 use weir_routing::items;
 
-use super::cluster::Cluster;
-use super::objects::{name, text};
 use super::report::Check;
+use crate::cluster::Cluster;
+use crate::cluster::objects::{name, text};
 
 const COLLECTIONS: [&str; 2] = [
     "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations",

@@ -127,7 +127,7 @@ fn parse_metrics(page: &str) -> Vec<Metric> {
     page.split("# HELP ").skip(1).map(|family| parse(family).unwrap_or_else(|| panic!("{family}"))).collect()
 }
 
-/// The literal names that the product passes to `Registry::register`.
+/// The literal names that the product passes to `Registry::register`, or to a collector's `counter`.
 fn registered_metrics() -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     let crates = ["cli", "daemon", "proxy", "routing", "shard-node", "upstream"];
@@ -136,7 +136,8 @@ fn registered_metrics() -> BTreeSet<String> {
             continue;
         }
         let text = fs::read_to_string(file).unwrap();
-        let calls = text.split("mod tests {").next().unwrap().split(".register(").skip(1);
+        let product = text.split("mod tests {").next().unwrap();
+        let calls = [".register(", " counter("].into_iter().flat_map(|call| product.split(call).skip(1));
         names.extend(
             calls.filter_map(|call| Some(call.trim_start().strip_prefix('"')?.split_once('"')?.0.to_owned())),
         );

@@ -128,7 +128,8 @@ impl MirrorRead<'_> {
             ListOutcome::Refuse(status) => return Err(status),
         };
         let clock = self.proxy.passthrough.clock();
-        let list = ListStream::new(self.mirror.spec(), &facts, &meta, items, self.format, clock);
+        let list = ListStream::new(self.mirror.spec(), &facts, &meta, items, self.format, clock)
+            .with_output(self.output());
         let (body, is_compressed) = match cache {
             Some(cache) => match list.compress(cache, intent.limit.is_some()).await {
                 Ok(compressed) => compressed,
@@ -140,6 +141,7 @@ impl MirrorRead<'_> {
             },
             None => self.compress(list.body()).await,
         };
+        self.count_unscanned_list(scope, intent, &meta).await;
         Ok(Verdict::Respond(self.respond(body, is_compressed, meta.shard.as_deref(), proof)))
     }
 

@@ -23,6 +23,7 @@ use crate::handler::watch::{WatchOutcome, WatchRequest};
 use crate::mirror::proofs::PROOF_TIMEOUT;
 use crate::pass::Pass;
 use crate::response::body::{LongRunning, ProxyBody};
+use crate::response::initial::InitialEvents;
 use crate::response::{gzip, watch};
 use crate::shards::item::Transfer;
 
@@ -85,6 +86,9 @@ impl MirrorRead<'_> {
         let mut is_compressed = false;
         let (body, proof) = match outcome {
             WatchOutcome::Served(mut plan, proof) => {
+                if plan.initial.as_ref().is_some_and(InitialEvents::is_from_mirror) {
+                    self.count_unscanned_scope(scope).await;
+                }
                 plan.frames.set_clock(self.proxy.passthrough.clock());
                 let cache =
                     self.gzip_segments().filter(|_| options.streams_list() && plan.is_streamed_list());

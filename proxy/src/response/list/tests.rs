@@ -104,6 +104,7 @@ async fn a_body_aborts_if_its_items_differ_from_the_declared_length() {
             tail: Some(tail),
             declared_bytes,
             json,
+            output: OutputCounter::default(),
         };
         let end = loop {
             match list_stream.next().await {

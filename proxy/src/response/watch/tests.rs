@@ -429,7 +429,7 @@ async fn a_watch_without_progress_has_a_bookmark_each_minute_also_across_a_move(
     }
     let quiet_since = Instant::now();
     tokio::time::sleep(Duration::from_secs(50)).await;
-    let mut moved = moved_watch(stream.plan, &RequestGuard::unlimited(), quiet_since);
+    let mut moved = moved_watch(stream.plan, &RequestGuard::unlimited(), quiet_since, &Extensions::new());
     assert_eq!(events_of(moved.frame().await), 1);
     assert_eq!(quiet_since.elapsed().as_secs(), BOOKMARK_INTERVAL.as_secs());
 }

@@ -7,11 +7,11 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::{Workload, reapply};
-use crate::commands::doctor::cluster::{Cluster, OF_WEIR, ReadError};
-use crate::commands::doctor::objects::{self, component, some_of, text};
+use crate::cluster::objects::{self, component, some_of, text};
+use crate::cluster::requests::ServiceAccount;
+use crate::cluster::{Cluster, OF_WEIR, ReadError};
 use crate::commands::doctor::permissions;
 use crate::commands::doctor::report::Check;
-use crate::commands::doctor::requests::ServiceAccount;
 use crate::permissions::PolicyRule;
 
 const READERS: [&str; 2] = ["serve", "shard"];

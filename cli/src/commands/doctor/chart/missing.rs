@@ -4,7 +4,7 @@ use serde_json::Value;
 use weir_routing::items;
 
 use super::{Workload, reapply};
-use crate::commands::doctor::objects::{self, component, labels, some_of, text};
+use crate::cluster::objects::{self, component, labels, some_of, text};
 use crate::commands::doctor::report::Check;
 
 /// The Service that shows a release to be installed. An uninstall may keep `weir` and `weir-preferred` on purpose.

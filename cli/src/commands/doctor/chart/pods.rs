@@ -6,13 +6,14 @@ use serde_json::Value;
 use weir_routing::items;
 
 use super::Workload;
-use crate::commands::doctor::objects::{self, labels, selects, some_of, text};
+use crate::cluster::objects::{self, labels, selects, some_of, text};
 use crate::commands::doctor::report::Check;
 
 /// The reasons for which a container waits in any start.
 const STARTING: [&str; 2] = ["ContainerCreating", "PodInitializing"];
 
-/// Fails if no pod is ready, or if one cannot start, as in a rollout that the old pods outlast. `warnings` are Events.
+/// Fails if no pod is ready, or if one cannot start, as in a rollout that the old pods outlast. A pod that only stays
+/// Pending beside the wanted ones is a warning. `warnings` are Events.
 pub(super) fn check(workload: &Workload, pods: &[Value], warnings: &[Value]) -> Check {
     let check = Check::new(format!("the pods of {workload} are ready"));
     let object = &workload.object;
@@ -28,7 +29,9 @@ pub(super) fn check(workload: &Workload, pods: &[Value], warnings: &[Value]) -> 
     let stuck = unready.iter().copied().find(|pod| failure(pod).is_some());
     let rollout = rollout_failure(object);
     let is_stuck = stuck.is_some() || rollout.is_some();
-    if ready.len() as u64 >= wanted && !is_stuck {
+    let has_all = ready.len() as u64 >= wanted;
+    let pending = unready.iter().copied().find(|pod| stays_pending(pod, warnings));
+    if has_all && !is_stuck && pending.is_none() {
         return check.found(count);
     }
     let mut reasons = reasons(&unready, warnings);
@@ -40,12 +43,20 @@ pub(super) fn check(workload: &Workload, pods: &[Value], warnings: &[Value]) -> 
     let detail = reasons.join("; ");
     let check = if ready.is_empty() {
         check.fail(format!("{workload} has no ready pod"), detail)
+    } else if has_all && stuck.is_none() && pending.is_some() {
+        check.warn(format!("an update of {workload} waits for a pod that stays Pending"), detail)
     } else if is_stuck {
         check.fail(format!("{workload} has pods that cannot start"), detail)
     } else {
         check.warn(format!("only {count} pods of {workload} are ready"), detail)
     };
-    check.with_remedy(remedy(workload, stuck.or(unready.first().copied())))
+    check.with_remedy(remedy(workload, stuck.or(pending).or(unready.first().copied())))
+}
+
+/// Whether the scheduler or the kubelet has given a reason. Every pod is Pending for a moment.
+fn stays_pending(pod: &Value, warnings: &[Value]) -> bool {
+    condition(pod, "PodScheduled", "False").is_some()
+        || (pod["status"]["phase"] == "Pending" && last_warning(pod, warnings).is_some())
 }
 
 /// Each reason once, after the pods that have it.
@@ -198,6 +209,12 @@ mod tests {
                 "‼ only 1 of 2",
                 "p1: FailedMount\n    remedy: kubectl --namespace gate describe pod p1",
             ),
+            (
+                vec![ready, ready, pending],
+                "‼",
+                "stays Pending\n    p2: Unschedulable\n    remedy: kubectl --namespace gate describe pod p2",
+            ),
+            (vec![ready, &json!({"phase": "Pending"}), ready], "‼", "stays Pending\n    p1: FailedMount"),
             (vec![pending], "×", "p0: Unschedulable"),
             (vec![], "×", "pods have not been created"),
         ] {

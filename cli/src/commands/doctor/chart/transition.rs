@@ -1,7 +1,7 @@
 //! Finds a change of the topology or the shard count that still needs its next upgrade.
 
 use super::{Workload, reapply};
-use crate::commands::doctor::objects::{self, component, some_of};
+use crate::cluster::objects::{self, component, some_of};
 use crate::commands::doctor::report::Check;
 
 /// `None` if the release keeps no old pods. `workloads` are those of one release.

@@ -11,7 +11,7 @@ use serde_json::Value;
 use weir_routing::items;
 
 use super::workloads::WorkloadName;
-use crate::commands::doctor::objects::{self, labels, selects, some_of, text};
+use crate::cluster::objects::{self, labels, selects, some_of, text};
 use crate::commands::doctor::report::Check;
 use crate::report::addresses::AddressReport;
 

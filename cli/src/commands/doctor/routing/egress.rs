@@ -6,7 +6,7 @@ use serde_json::Value;
 use weir_routing::items;
 use weir_upstream::is_in_network;
 
-use crate::commands::doctor::objects::{self, labels, selects, text};
+use crate::cluster::objects::{self, labels, selects, text};
 
 /// A pod of weir as the destination of a connection.
 pub(super) struct Destination<'a> {

@@ -7,7 +7,7 @@ use serde_json::Value;
 use weir_routing::items;
 use weir_upstream::ConnectError;
 
-use crate::commands::doctor::objects::{some_of, text};
+use crate::cluster::objects::{some_of, text};
 use crate::commands::doctor::report::{Check, causes};
 
 const REPAIR: &str = "weir rewrites the slice while it runs; check that it is ready, and read its log";

@@ -9,8 +9,8 @@ use weir_routing::mutation::{self, Context, NO_TOKEN};
 use weir_routing::{API_NAME, CA_BUNDLE, LABEL, Mode, NOT_ROUTED, OFF, ROUTED, items};
 
 use super::egress::{self, Destination};
+use crate::cluster::objects::{self, labels, some_of, text};
 use crate::commands::doctor::certificates;
-use crate::commands::doctor::objects::{self, labels, some_of, text};
 use crate::commands::doctor::report::Check;
 
 /// The pods seen so far.

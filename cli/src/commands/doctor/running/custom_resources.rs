@@ -9,8 +9,8 @@ use weir_proxy::PassReason;
 
 use super::Process;
 use super::release::Release;
-use crate::commands::doctor::cluster::Cluster;
-use crate::commands::doctor::objects::is_name;
+use crate::cluster::Cluster;
+use crate::cluster::objects::is_name;
 use crate::commands::doctor::report::{Check, causes};
 use crate::report::status::{Resource, StatusReport};
 use crate::report::text::Text;

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 use weir_routing::items;
 
-use crate::commands::doctor::cluster::{Cluster, OF_WEIR};
-use crate::commands::doctor::objects::{self, text};
+use crate::cluster::objects::{self, text};
+use crate::cluster::{Cluster, OF_WEIR};
 
 pub(super) struct Release {
     /// The start of a command that changes values. `None` if Helm has not installed the chart itself.

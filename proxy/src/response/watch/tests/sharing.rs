@@ -25,7 +25,7 @@ async fn a_run_is_compressed_once_if_several_watches_send_it() {
         [watch(Coding::Gzip).await, watch(Coding::Gzip).await, watch(Coding::Identity).await];
     fixture.changed(&[107], 106, 107).await;
     let runs = [one.read_hub(), other.read_hub(), plain.read_hub()];
-    let [FromHub::Encoded(first), FromHub::Encoded(second), FromHub::Encoded(plain)] = runs else {
+    let [FromHub::Encoded(first, _), FromHub::Encoded(second, _), FromHub::Encoded(plain, _)] = runs else {
         panic!("the events are in the hub");
     };
     assert!(Arc::ptr_eq(&first, &second) && first.concat().len() < plain.concat().len() / 2);
@@ -40,7 +40,7 @@ async fn watches_share_an_encoding_only_at_the_same_position_and_coding() {
         [watch().await, watch().await, watch().await, watch().await];
     compressed.coding = Coding::Gzip;
     fixture.changed(&[101], 100, 101).await;
-    let (FromHub::Encoded(first), FromHub::Encoded(second)) = (one.read_hub(), other.read_hub()) else {
+    let (FromHub::Encoded(first, _), FromHub::Encoded(second, _)) = (one.read_hub(), other.read_hub()) else {
         panic!("the event is in the hub");
     };
     assert!(Arc::ptr_eq(&first, &second));

@@ -1,4 +1,4 @@
-//! The doctor's requests. Each has a timeout, and its response a size limit.
+//! A command's requests to the cluster. Each has a timeout, and its response a size limit.
 
 use std::time::Duration;
 
@@ -17,20 +17,20 @@ const OWN_ACCESS_REVIEWS: &str = "/apis/authorization.k8s.io/v1/selfsubjectacces
 const ACCESS_REVIEWS: &str = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
 
 /// A connection whose credentials the apiserver accepts.
-pub(super) struct Session {
-    pub(super) connection: Connection,
+pub(crate) struct Session {
+    pub(crate) connection: Connection,
     /// weir's user name.
-    pub(super) user: String,
+    pub(crate) user: String,
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct ServiceAccount<'a> {
-    pub(super) namespace: &'a str,
-    pub(super) name: &'a str,
+pub(crate) struct ServiceAccount<'a> {
+    pub(crate) namespace: &'a str,
+    pub(crate) name: &'a str,
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum RequestError {
+pub(crate) enum RequestError {
     #[error(transparent)]
     Malformed(#[from] http::Error),
     #[error(transparent)]
@@ -47,25 +47,33 @@ pub(super) enum RequestError {
     NotJson,
 }
 
+impl Session {
+    /// Fails unless the apiserver accepts the connection's credentials.
+    pub(crate) async fn open(connection: Connection) -> Result<Self, RequestError> {
+        let user = own_user(&connection).await?["username"].as_str().unwrap_or_default().to_owned();
+        Ok(Self { connection, user })
+    }
+}
+
 /// Gets a JSON document.
-pub(super) async fn get(connection: &Connection, path: &str) -> Result<Value, RequestError> {
+pub(crate) async fn get(connection: &Connection, path: &str) -> Result<Value, RequestError> {
     send(connection, Request::get(path).header(header::ACCEPT, "application/json").body(Bytes::new())?).await
 }
 
 /// The `userInfo` of weir's own identity.
-pub(super) async fn own_user(connection: &Connection) -> Result<Value, RequestError> {
+pub(crate) async fn own_user(connection: &Connection) -> Result<Value, RequestError> {
     Ok(send(connection, user_review()?).await?["status"]["userInfo"].clone())
 }
 
 /// The `userInfo` that the apiserver derives from weir's front-proxy headers for `user`.
-pub(super) async fn forwarded_user(upstream: &Upstream, user: &RemoteUser) -> Result<Value, RequestError> {
+pub(crate) async fn forwarded_user(upstream: &Upstream, user: &RemoteUser) -> Result<Value, RequestError> {
     let request = user_review()?.map(|body| Full::new(body).map_err(BoxError::from).boxed_unsync());
     let response = Box::pin(upstream.forward_as(user, request, Affinity::default()));
     Ok(read(response).await?["status"]["userInfo"].clone())
 }
 
 /// Whether the apiserver allows an account, or else the doctor, what the spec of an access review describes.
-pub(super) async fn is_allowed(
+pub(crate) async fn is_allowed(
     connection: &Connection,
     account: Option<ServiceAccount<'_>>,
     mut spec: Value,
@@ -100,7 +108,7 @@ async fn send(connection: &Connection, request: Request<Bytes>) -> Result<Value,
 }
 
 /// The JSON body of a successful response.
-pub(super) async fn read<B: Body<Error = hyper::Error>, E: Into<RequestError>>(
+pub(crate) async fn read<B: Body<Error = hyper::Error>, E: Into<RequestError>>(
     response: impl Future<Output = Result<Response<B>, E>>,
 ) -> Result<Value, RequestError> {
     let exchange = async {

@@ -1,7 +1,12 @@
 //! Reads objects from the cluster, and reports from the admin ports of weir's pods.
 
+pub(crate) mod objects;
+mod port_forward;
+pub(crate) mod requests;
+
 use std::net::IpAddr;
 
+use futures_util::{StreamExt, stream};
 use http::StatusCode;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -10,21 +15,20 @@ use weir_routing::install::InstallError;
 use weir_routing::{client, items};
 use weir_upstream::{BoxError, Upstream};
 
-use super::objects::{self, text};
-use super::port_forward;
-use super::requests::{self, RequestError, Session};
+use self::objects::{component, text};
+use self::requests::{RequestError, Session};
 use crate::admin_client;
 
 /// The label selector of the chart's objects.
-pub(super) const OF_WEIR: &str = "app.kubernetes.io/name%3Dweir";
-pub(super) const AS_ADMINISTRATOR: &str = "run `weir doctor` with an administrator's kubeconfig";
+pub(crate) const OF_WEIR: &str = "app.kubernetes.io/name%3Dweir";
+pub(crate) const AS_ADMINISTRATOR: &str = "run `weir doctor` with an administrator's kubeconfig";
 /// The admin ports that are read at a time.
-pub(super) const CONCURRENT_READS: usize = 8;
+const CONCURRENT_READS: usize = 8;
 /// Pods are judged page by page, since the doctor may share the memory of weir's container.
 const PAGE_SIZE: usize = 200;
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ReadError {
+pub(crate) enum ReadError {
     #[error(transparent)]
     Install(#[from] InstallError),
     #[error("cannot read {path}")]
@@ -39,46 +43,70 @@ pub(super) enum ReadError {
 
 #[derive(Debug, thiserror::Error)]
 #[error("cannot read {path} on the admin port of {pod}")]
-pub(super) struct AdminPortError {
+pub(crate) struct AdminPortError {
     pod: String,
     path: &'static str,
-    source: BoxError,
+    pub(crate) source: BoxError,
 }
 
-/// The cluster as the doctor's identity sees it.
-pub(super) struct Cluster<'a> {
-    pub(super) upstream: &'a Upstream,
-    pub(super) session: &'a Session,
+/// The cluster as the command's identity sees it.
+pub(crate) struct Cluster<'a> {
+    pub(crate) upstream: &'a Upstream,
+    pub(crate) session: &'a Session,
     /// Whether the doctor runs in a pod, and so reaches other pods.
-    pub(super) is_in_cluster: bool,
+    pub(crate) is_in_cluster: bool,
 }
 
 impl Cluster<'_> {
     /// The namespace of the doctor's service account, if it has one.
-    pub(super) fn own_namespace(&self) -> Option<&str> {
+    pub(crate) fn own_namespace(&self) -> Option<&str> {
         self.session.user.strip_prefix("system:serviceaccount:")?.split(':').next()
     }
 
     /// The namespace to which a doctor in a pod keeps, since it reaches only the pods of its own release.
-    pub(super) fn release_namespace(&self) -> Option<&str> {
+    pub(crate) fn release_namespace(&self) -> Option<&str> {
         self.own_namespace().filter(|_| self.is_in_cluster)
     }
 
+    /// The pods of weir with one of these roles that have neither ended nor been deleted, by namespace.
+    pub(crate) async fn pods(
+        &self,
+        namespace: Option<&str>,
+        roles: &[&str],
+    ) -> Result<Vec<Value>, ReadError> {
+        let scope = namespace.map_or_default(|namespace| format!("/namespaces/{namespace}"));
+        let mut pods = self.list(&format!("/api/v1{scope}/pods"), OF_WEIR).await?;
+        pods.retain(|pod| roles.contains(&component(pod)) && objects::is_active(pod));
+        Ok(pods)
+    }
+
+    /// Gets a report from each pod, in their order.
+    pub(crate) async fn reports<T: DeserializeOwned>(
+        &self,
+        pods: &[Value],
+        path: &'static str,
+    ) -> Vec<Result<T, AdminPortError>> {
+        stream::iter(pods).map(|pod| self.report(pod, path)).buffered(CONCURRENT_READS).collect().await
+    }
+
     /// Gets a report from a pod of weir: directly in the cluster, and otherwise by a port-forward.
-    pub(super) async fn report<T: DeserializeOwned>(
+    pub(crate) async fn report<T: DeserializeOwned>(
         &self,
         pod: &Value,
         path: &'static str,
     ) -> Result<T, AdminPortError> {
         let name = objects::name(pod);
         let exchange = async {
+            if pod["status"]["phase"] == "Pending" {
+                return Err("the pod is Pending".into());
+            }
             let port = admin_port(pod).ok_or("the pod has no port named admin")?;
             let response = if self.is_in_cluster {
                 let address: IpAddr = text(&pod["status"]["podIP"]).parse()?;
                 admin_client::get(TcpStream::connect((address, port)).await?, name, path).await?
             } else {
                 let pod_path = format!("/api/v1/namespaces/{}/pods/{name}", objects::namespace(pod));
-                let get = async |stream| admin_client::get(stream, name, path).await;
+                let get = async |stream| admin_client::get(stream, "localhost", path).await;
                 port_forward::with_connection(self.upstream, &pod_path, port, get).await?
             };
             if response.status() == StatusCode::FORBIDDEN {
@@ -95,26 +123,26 @@ impl Cluster<'_> {
     }
 
     /// The remedy for an [`AdminPortError`].
-    pub(super) fn admin_port_remedy(&self) -> &'static str {
+    pub(crate) fn admin_port_remedy(&self) -> &'static str {
         match self.is_in_cluster {
             true => AS_ADMINISTRATOR,
             false => "check that `kubectl port-forward` reaches that pod with this kubeconfig",
         }
     }
 
-    pub(super) async fn get(&self, path: String) -> Result<Value, ReadError> {
+    pub(crate) async fn get(&self, path: String) -> Result<Value, ReadError> {
         let result = Box::pin(requests::get(&self.session.connection, &path)).await;
         result.map_err(|source| ReadError::Request { path, source })
     }
 
-    pub(super) async fn list(&self, path: &str, selector: &str) -> Result<Vec<Value>, ReadError> {
+    pub(crate) async fn list(&self, path: &str, selector: &str) -> Result<Vec<Value>, ReadError> {
         let mut all = Vec::new();
         self.for_each(path, selector, |object| all.push(object.clone())).await?;
         Ok(all)
     }
 
     /// Neither a label nor a continue token has a character that a query must escape.
-    pub(super) async fn for_each(
+    pub(crate) async fn for_each(
         &self,
         path: &str,
         selector: &str,
@@ -135,7 +163,7 @@ impl Cluster<'_> {
 }
 
 impl ReadError {
-    pub(super) fn status(&self) -> Option<StatusCode> {
+    pub(crate) fn status(&self) -> Option<StatusCode> {
         match self {
             Self::Install(InstallError::Request(client::RequestError::Status { status, .. }))
             | Self::Review(RequestError::Status { status, .. })

@@ -6,50 +6,50 @@ use weir_routing::items;
 
 use crate::output::first_of;
 
-pub(super) fn text(value: &Value) -> &str {
+pub(crate) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-pub(super) fn name(object: &Value) -> &str {
+pub(crate) fn name(object: &Value) -> &str {
     text(&object["metadata"]["name"])
 }
 
-pub(super) fn namespace(object: &Value) -> &str {
+pub(crate) fn namespace(object: &Value) -> &str {
     text(&object["metadata"]["namespace"])
 }
 
-pub(super) fn labels(object: &Value) -> &Value {
+pub(crate) fn labels(object: &Value) -> &Value {
     &object["metadata"]["labels"]
 }
 
 /// The part of weir that an object belongs to, such as `proxy`.
-pub(super) fn component(object: &Value) -> &str {
+pub(crate) fn component(object: &Value) -> &str {
     text(&labels(object)["app.kubernetes.io/component"])
 }
 
 /// The command that upgrades the release of an object. `None` if Helm has not installed the chart itself.
-pub(super) fn helm_upgrade(object: &Value, namespace: &str) -> Option<String> {
+pub(crate) fn helm_upgrade(object: &Value, namespace: &str) -> Option<String> {
     let name = text(&object["metadata"]["annotations"]["meta.helm.sh/release-name"]);
     is_name(name).then(|| format!("helm upgrade {name} deploy/chart --namespace {namespace} --reuse-values"))
 }
 
 /// Whether the text is a DNS name, and so is safe in a command that the doctor suggests.
-pub(super) fn is_name(text: &str) -> bool {
+pub(crate) fn is_name(text: &str) -> bool {
     text.split('.').all(is_label)
 }
 
 /// Whether a pod has not ended and is not being deleted.
-pub(super) fn is_active(pod: &Value) -> bool {
+pub(crate) fn is_active(pod: &Value) -> bool {
     pod["metadata"]["deletionTimestamp"].is_null()
         && !matches!(text(&pod["status"]["phase"]), "Succeeded" | "Failed")
 }
 
-pub(super) fn is_ready(pod: &Value) -> bool {
+pub(crate) fn is_ready(pod: &Value) -> bool {
     items(&pod["status"]["conditions"]).iter().any(|is| is["type"] == "Ready" && is["status"] == "True")
 }
 
 /// Whether a `LabelSelector` matches. An empty or missing one matches everything.
-pub(super) fn selects(selector: &Value, labels: &Value) -> bool {
+pub(crate) fn selects(selector: &Value, labels: &Value) -> bool {
     let holds = |expression: &Value| {
         let value = &labels[text(&expression["key"])];
         match text(&expression["operator"]) {
@@ -64,7 +64,7 @@ pub(super) fn selects(selector: &Value, labels: &Value) -> bool {
 }
 
 /// The first few names, and how many more there are.
-pub(super) fn some_of<T: AsRef<str>>(names: &[T]) -> String {
+pub(crate) fn some_of<T: AsRef<str>>(names: &[T]) -> String {
     first_of(names, 3)
 }
 
