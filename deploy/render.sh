@@ -10,7 +10,8 @@ command -v helm >/dev/null || { echo "render.sh: helm is not on PATH; install He
 # accepts without a warning.
 render() {
   helm template weir "$deploy/chart" --namespace weir --kube-version 1.31.0 \
-    --set topology=sharded,certificates.source=existing,namespace.create=true,service.preferSameZone=false "$@"
+    --set topology=sharded,certificates.source=existing,namespace.create=true,service.preferSameZone=false "$@" |
+    sed '/name: WEIR_INSTALLED_FROM$/{n;s/chart$/manifests/;}'
 }
 standard=$(render)
 with_ticks=$(render --set ticks.enabled=true)

@@ -78,6 +78,27 @@ groups:
           description: >-
             {{ $labels.pod }} passes {{ $value | humanizePercentage }} of these lists and watches through, because a mirror
             is loading or is not proved fresh in time.
+      # The nodes without an agent at weir are compared with their usual number, which a cluster that shrinks does not raise. A
+      # hundredth of the nodes may be joining or down. The last part covers a mirror of nodes that has stopped for lack of readers.
+      - alert: WeirNodesLeft
+        expr: |
+          (
+            0.99 * max by (namespace) (weir_cluster_nodes{job="weir"} > 0)
+              - on (namespace) group_right () sum by (namespace, agent) (weir_agent_nodes{job="weir"})
+            > quantile_over_time(0.1, (
+              max by (namespace) (weir_cluster_nodes{job="weir"} > 0)
+                - on (namespace) group_right () sum by (namespace, agent) (weir_agent_nodes{job="weir"})
+            )[1d:1m])
+            or sum by (namespace, agent) (weir_agent_nodes{job="weir"}) == 0
+              unless on (namespace) weir_cluster_nodes{job="weir"} > 0
+          )
+            and max by (namespace, agent) (max_over_time(weir_agent_nodes{job="weir"}[1d])) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Nodes have left weir for the apiserver.
+          description: "{{ $labels.agent }} reads from the apiserver on more nodes than usual. `weir doctor` names them."
       - alert: WeirDeliveryLagHigh
         expr: histogram_quantile(0.99, sum by (namespace, pod, le) (rate(weir_delivery_lag_seconds_bucket{job="weir"}[5m]))) > 1
         for: 10m

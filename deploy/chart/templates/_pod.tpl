@@ -145,18 +145,20 @@ spec:
       {{- include "weir.image" .root | nindent 6 }}
       args:
         {{- concat $args $own.extraArgs | toYaml | nindent 8 }}
-      {{- if or $isShard $values.pods.extraEnv }}
       env:
         {{- if $isShard }}
         - name: POD_IP
           valueFrom:
             fieldRef:
               fieldPath: status.podIP
+        {{- else }}
+        # With the value chart, weir's remedies name the chart's values.
+        - name: WEIR_INSTALLED_FROM
+          value: chart
         {{- end }}
         {{- with $values.pods.extraEnv }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
-      {{- end }}
       ports:
         - name: {{ $isShard | ternary "peer" "https" }}
           containerPort: {{ $port }}

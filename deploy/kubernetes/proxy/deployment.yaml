@@ -127,6 +127,10 @@ spec:
             - --admin=:9090
             - --in-cluster
             - --discover-apiservers
+          env:
+            # With the value chart, weir's remedies name the chart's values.
+            - name: WEIR_INSTALLED_FROM
+              value: manifests
           ports:
             - name: https
               containerPort: 6443

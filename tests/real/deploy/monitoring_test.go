@@ -175,8 +175,10 @@ var (
 // targetLabels are added by Prometheus, as is the metric `up`.
 var targetLabels = []string{"job", "namespace", "pod"}
 
-// rareMetrics appear only after a failure. Their labels are taken from the reference, which is checked against the code.
-var rareMetrics = []string{"weir_certificate_files_stale", "weir_client_limited_total"}
+// rareMetrics appear only after a failure, or with a mirror of Events. Their labels are taken from the reference, which is checked against the code.
+var rareMetrics = []string{
+	"weir_certificate_files_stale", "weir_client_limited_total", "weir_unscanned_events_total", "weir_upstream_scanned_events_total",
+}
 
 func captures(pattern *regexp.Regexp, text string) []string {
 	var found []string

@@ -160,6 +160,68 @@ tests:
           - {labels: '{alertname="WeirReadsFallingBack", pod="a"}', value: 1}
       - {expr: *firing, eval_time: 30m, exp_samples: []}
 
+  # Of ten nodes, one kubelet leaves for 20 minutes. The control plane's was never at weir, and kube-proxies only change pods.
+  - name: WeirNodesLeft
+    interval: 1m
+    input_series:
+      - *serving
+      - series: 'weir_cluster_nodes{job="weir", namespace="weir", pod="a"}'
+        values: 10x80
+      - series: 'weir_agent_nodes{job="weir", namespace="weir", pod="a", agent="kubelet"}'
+        values: 9x39 8x19 9x20
+      - series: 'weir_agent_nodes{job="weir", namespace="weir", pod="a", agent="kube-proxy"}'
+        values: 10x19 10 4x60
+      - series: 'weir_agent_nodes{job="weir", namespace="weir", pod="b", agent="kube-proxy"}'
+        values: 0x19 6x60
+      - series: 'weir_agent_nodes{job="weir", namespace="weir", pod="a", agent="cilium-agent"}'
+        values: 0x80
+    promql_expr_test:
+      - {expr: *firing, eval_time: 38m, exp_samples: []}
+      - {expr: *firing, eval_time: 54m, exp_samples: []}
+      - expr: count by (alertname, agent) (ALERTS{alertstate="firing"})
+        eval_time: 56m
+        exp_samples:
+          - {labels: '{alertname="WeirNodesLeft", agent="kubelet"}', value: 1}
+      - {expr: *firing, eval_time: 61m, exp_samples: []}
+
+  # The cluster loses all its workers, and the control plane stays.
+  - name: a cluster that shrinks
+    interval: 1m
+    input_series:
+      - *serving
+      - series: 'weir_cluster_nodes{job="weir", namespace="weir", pod="a"}'
+        values: 10x19 5x19 1x40
+      - series: 'weir_agent_nodes{job="weir", namespace="weir", pod="a", agent="kubelet"}'
+        values: 9x17 4x19 0x42
+      - series: 'weir_agent_nodes{job="weir", namespace="weir", pod="a", agent="kube-proxy"}'
+        values: 10x17 5x19 1x42
+    promql_expr_test:
+      - {expr: *firing, eval_time: 36m, exp_samples: []}
+      - {expr: *firing, eval_time: 56m, exp_samples: []}
+      - {expr: *firing, eval_time: 80m, exp_samples: []}
+
+  # The mirror of nodes stops after its last reader has left.
+  - name: all nodes leave
+    interval: 1m
+    input_series:
+      - *serving
+      - series: 'weir_cluster_nodes{job="weir", namespace="weir", pod="a"}'
+        values: 10x34 0x45
+      - series: 'weir_agent_nodes{job="weir", namespace="weir", pod="a", agent="kube-proxy"}'
+        values: 10x19 0x60
+      - series: 'weir_agent_nodes{job="weir", namespace="weir", pod="a", agent="kubelet"}'
+        values: 0x80
+    promql_expr_test:
+      - {expr: *firing, eval_time: 34m, exp_samples: []}
+      - expr: count by (alertname, agent) (ALERTS{alertstate="firing"})
+        eval_time: 36m
+        exp_samples:
+          - {labels: '{alertname="WeirNodesLeft", agent="kube-proxy"}', value: 1}
+      - expr: count by (alertname, agent) (ALERTS{alertstate="firing"})
+        eval_time: 80m
+        exp_samples:
+          - {labels: '{alertname="WeirNodesLeft", agent="kube-proxy"}', value: 1}
+
   # 2 % of the events of pod a take over a second, and 0.5 % of those of pod b.
   - name: WeirDeliveryLagHigh
     interval: 1m
