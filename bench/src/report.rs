@@ -235,6 +235,11 @@ impl Row {
         self.figure(Figure::LATENESS).is_some()
     }
 
+    /// Without a response, the latencies are zero and mean nothing.
+    fn has_responses(&self) -> bool {
+        self.count > 0
+    }
+
     fn has_measurable_cpu(&self) -> bool {
         self.cpu_seconds() >= MIN_CPU_SECONDS
     }

@@ -1,12 +1,14 @@
 //! The reason why results are not valid, with its remedy. A failure that a client retried is no such reason: it is part of
 //! the endpoint's behaviour, and its wait is part of the latency.
 
+use super::merge::{merge, sides};
 use super::{Failure, Row};
 use crate::schedule::AchievedFraction;
 
-/// The reason for the run as a whole; `None` if its results are valid.
+/// The reason for the run as a whole; `None` if its results are valid. Its counts are those of the report's table.
 pub(super) fn invalidity(rows: &[Row]) -> Option<String> {
-    let failures = rows.iter().flat_map(|row| row.failures.iter().map(move |failure| (row, failure)));
+    let merged: Vec<_> = sides(rows).iter().map(|rounds| merge(rounds)).collect();
+    let failures = merged.iter().flat_map(|row| row.failures.iter().map(move |failure| (row, failure)));
     let most_frequent =
         failures.filter(|(_, failure)| !failure.is_retried()).max_by_key(|(_, failure)| failure.count);
     if let Some((row, failure)) = most_frequent {
@@ -19,10 +21,10 @@ pub(super) fn invalidity(rows: &[Row]) -> Option<String> {
         ));
     }
     let first = rows.iter().find(|row| row.void)?;
-    let void = rows.iter().filter(|row| row.void).count();
+    let void = merged.iter().filter(|row| row.void).count();
     Some(format!(
         "{void} of {} rows are void, first {}, {}: {}",
-        rows.len(),
+        merged.len(),
         first.endpoint,
         first.what,
         void_reason(first)
@@ -94,7 +96,8 @@ mod tests {
             (row(99, 0.99, &[("422 Unprocessable Entity: no", 1)]), "at any load"),
             (row(99, 0.99, &[("no response within 60 s", 1)]), "try less load"),
         ] {
-            let advice = invalidity(&[row(9, 1.0, &[]), invalid]).unwrap();
+            let advice =
+                invalidity(&[Row { what: "other".to_owned(), ..row(9, 1.0, &[]) }, invalid]).unwrap();
             assert!(advice.contains(expected), "{advice}");
         }
         assert_eq!(void_reason(&row(0, 0.0, &[("404 Not Found: absent", 2)])), "too many requests failed");

@@ -1,5 +1,5 @@
-//! A/B comparison of two endpoints. Each round measures both back to back and yields one ratio. The median
-//! ratio is the result; the number of rounds that agree with it shows whether it is significant.
+//! A/B comparison of two endpoints. Each round measures both back to back. The result is the ratio of the two
+//! medians, which a report prints beside it. The number of rounds that agree with it shows whether it is significant.
 
 use serde::Serialize;
 
@@ -29,7 +29,9 @@ pub struct Ratio {
     pub(crate) a: f64,
     /// Median over the rounds for endpoint B.
     pub(crate) b: f64,
-    /// The median of the rounds' ratios.
+    /// `a` divided by `b`.
+    pub(crate) ratio: f64,
+    /// The median of the rounds' ratios. Only the JSON report has it, since it can contradict `a` and `b`.
     pub(crate) median: f64,
     /// The lowest ratio.
     pub(crate) lowest: f64,
@@ -37,7 +39,7 @@ pub struct Ratio {
     pub(crate) highest: f64,
     /// The number of rounds.
     pub(crate) rounds: usize,
-    /// The rounds whose ratio is on the same side of 1 as the median.
+    /// The rounds whose ratio is on the same side of 1 as `ratio`.
     pub(crate) agreeing: usize,
 }
 
@@ -86,16 +88,19 @@ impl Ratio {
             return None;
         }
         let ratios: Vec<_> = values.iter().map(|(a, b)| a / b).collect();
-        let middle = median(ratios.clone());
+        let a = median(values.iter().map(|(a, _)| *a).collect());
+        let b = median(values.iter().map(|(_, b)| *b).collect());
+        let ratio = a / b;
         Some(Self {
             figure: name,
-            a: median(values.iter().map(|(a, _)| *a).collect()),
-            b: median(values.iter().map(|(_, b)| *b).collect()),
+            a,
+            b,
+            ratio,
             lowest: ratios.iter().copied().fold(f64::INFINITY, f64::min),
             highest: ratios.iter().copied().fold(0.0, f64::max),
-            median: middle,
+            median: median(ratios.clone()),
             rounds: ratios.len(),
-            agreeing: ratios.iter().filter(|ratio| (**ratio - 1.0) * (middle - 1.0) > 0.0).count(),
+            agreeing: ratios.iter().filter(|round| (**round - 1.0) * (ratio - 1.0) > 0.0).count(),
         })
     }
 }
@@ -131,6 +136,7 @@ mod tests {
         let comparison = Comparison::of(&pairs).unwrap();
         let p50 = &comparison.ratios[0];
         assert_eq!((p50.a, p50.b, p50.median, p50.lowest, p50.highest), (5.0, 1.0, 3.0, 2.0, 5.0));
+        assert_eq!((p50.ratio, p50.agreeing), (5.0, 3));
         let cpu = comparison.ratios.iter().find(|ratio| ratio.figure == "CPU ms each").unwrap();
         assert_eq!((cpu.median, cpu.lowest, cpu.highest), (0.5, 0.25, 1.0));
         assert!(!comparison.void);

@@ -49,7 +49,7 @@ impl<'a> Document<'a> {
         let lines =
             |paragraphs: Vec<String>| paragraphs.into_iter().map(|text| text + "\n").collect::<String>();
         let parts = [
-            lines(self.result()),
+            lines(self.fault().into_iter().chain(self.result()).collect()),
             lines(self.answers()),
             table_of_sides(&self.report.rows),
             aligned(&ratios),
@@ -60,10 +60,18 @@ impl<'a> Document<'a> {
         parts.join("\n").trim_end().to_owned()
     }
 
-    /// The paragraphs with which the report opens. A run that has ended early has no winner.
+    /// The paragraph with which the report opens if the run has ended early, or if its results are not valid.
+    pub(super) fn fault(&self) -> Option<String> {
+        match &self.error {
+            Some(error) => Some(format!("The run ended early: {error}")),
+            None => self.invalidity().map(|reason| format!("The results are not valid: {reason}.")),
+        }
+    }
+
+    /// The paragraphs of the result. A run that has ended early has none.
     pub(super) fn result(&self) -> Vec<String> {
-        if let Some(error) = &self.error {
-            return vec![format!("The run ended early: {error}")];
+        if self.error.is_some() {
+            return Vec::new();
         }
         let mut paragraphs = quicker_sides(self.report, &self.endpoints);
         paragraphs.push(checks(&self.report.rows, &self.endpoints));
@@ -126,11 +134,9 @@ impl<'a> Document<'a> {
             let clients = subject.clients.as_deref().unwrap_or("that user");
             let objects: Vec<_> =
                 subject.objects.iter().map(|(resource, count)| format!("{count} {resource}")).collect();
-            format!(
-                "{}: Kubernetes {version}{way}. User: {user}. Clients: {clients}. Data: {}.",
-                subject.name,
-                objects.join(", ")
-            )
+            let data =
+                if objects.is_empty() { String::new() } else { format!(" Data: {}.", objects.join(", ")) };
+            format!("{}: Kubernetes {version}{way}. User: {user}. Clients: {clients}.{data}", subject.name)
         };
         self.endpoints.iter().map(paragraph).collect()
     }
@@ -158,6 +164,8 @@ mod tests {
             ];
             Row {
                 what: "<start>".to_owned(),
+                count: 5,
+                checked: 5,
                 latency: Percentiles { p50: cpu, p99: cpu, ..Percentiles::default() },
                 figures: figures.map(|(what, value)| Figure { what, value }).into(),
                 ..Row::empty(endpoint, AchievedFraction(1.0))
@@ -181,7 +189,7 @@ mod tests {
         let text = document(&report(1.0)).text();
         let beginnings = [
             "<start>: A (weir) was 4.0 times as quick as B, which is inconclusive",
-            "0 responses and events were checked",
+            "10 responses and events were checked",
             "Through weir, the load cost the apiserver 25 % of the CPU time (3.00 s less) and 25 %",
             "",
             "Through weir (A)",
@@ -202,6 +210,36 @@ mod tests {
         let text = Document { error: Some("INCORRECT RESPONSE".to_owned()), ..document(&report) }.text();
         assert!(text.starts_with("The run ended early: INCORRECT RESPONSE\n"), "{text}");
         assert!(!text.contains("as quick") && !text.contains("% of the CPU time"), "{text}");
+    }
+
+    #[test]
+    fn a_void_or_failed_run_opens_with_its_cause() {
+        let mut void = report(1.0);
+        void.rows[0].set_achieved(AchievedFraction(0.5));
+        let mut failed = report(1.0);
+        failed.rows[0].failures.push(Failure { what: "404 Not Found: absent".to_owned(), count: 3 });
+        for (mut report, cause) in [(void, "1 of 2 rows are void"), (failed, "failed 6 times: 404 Not Found")]
+        {
+            report.rows.extend_from_within(..);
+            let text = document(&report).text();
+            let page = document(&report).html();
+            let opening = page.split_once(r#"</h1><p class="answer invalid">"#).unwrap().1;
+            for first in [text.lines().next().unwrap(), opening.split_once("</p>").unwrap().0] {
+                assert!(first.starts_with("The results are not valid: ") && first.contains(cause), "{first}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_side_without_a_response_has_no_wait() {
+        let mut report = report(1.0);
+        report.rows[0] = Row { count: 0, latency: Percentiles::default(), ..report.rows[0].clone() };
+        let answers = document(&report).answers();
+        assert!(answers[0].contains("No wait was measured.") && !answers[0].contains(" ms"), "{answers:?}");
+        let page = document(&report).html();
+        for column in ["p50 ms", "p99 ms", "max ms", "wait p50 ms", "wait p99 ms"] {
+            assert!(page.contains(&format!(r#"<td data-column="{column}">-</td>"#)), "{column}: {page}");
+        }
     }
 
     #[test]
@@ -278,7 +316,10 @@ mod tests {
         let text = document(&report).text();
         let endpoints = text.lines().filter(|line| line.starts_with("| A ") || line.starts_with("| B "));
         assert_eq!(endpoints.count(), 2, "{text}");
-        assert_eq!(text.matches("failed 14 times").count(), 1, "{text}");
+        for output in [text, document(&report).html()] {
+            assert_eq!(output.matches(": failed ").count(), 1, "{output}");
+            assert!(output.contains("failed 14 times"), "{output}");
+        }
     }
 
     #[test]

@@ -46,8 +46,8 @@ fn page(document: &Document<'_>) -> String {
     let report = document.report;
     let Report { version, began, processors, command, rows, comparisons } = report;
     let mut page = HEAD.to_owned();
-    page +=
-        &paragraphs(if document.error.is_some() { "answer invalid" } else { "answer" }, document.result());
+    page += &paragraphs("answer invalid", document.fault());
+    page += &paragraphs("answer", document.result());
     page += &paragraphs("invalid", document.misses());
     page += &cost_charts(document);
     page += &paragraphs("side", document.answers());
@@ -61,7 +61,7 @@ fn page(document: &Document<'_>) -> String {
     page += &paragraphs("subject", document.subjects());
     let _ = write!(page, "<p>{}; weir {version}; {processors} CPUs.</p>", date(*began));
     let _ = write!(page, "<pre>{}</pre>", escape(&command.join(" ")));
-    if let Some(first) = comparisons.first() {
+    if let Some(first) = comparisons.iter().find(|comparison| !comparison.ratios.is_empty()) {
         let _ = write!(page, "<h2>{} compared with {}</h2>", escape(&first.a), escape(&first.b));
         page += &table(&verdict_cells(report), |_| false);
     }
@@ -121,9 +121,22 @@ fn color(row: &Row, first_endpoint: &str) -> &'static str {
 fn paragraphs(class: &str, texts: impl IntoIterator<Item = String>) -> String {
     texts
         .into_iter()
-        .map(|text| format!(r#"<p class="{class}">{}</p>"#, escape(&text)))
+        .map(|text| format!(r#"<p class="{class}">{}</p>"#, prose(&text)))
         .collect::<Vec<_>>()
         .concat()
+}
+
+/// Escapes a message that was written for a terminal, and shows its commands in backticks as code.
+fn prose(text: &str) -> String {
+    let mut markup = String::new();
+    let mut rest = text;
+    while let Some((before, opened)) = rest.split_once('`')
+        && let Some((code, after)) = opened.split_once('`')
+    {
+        let _ = write!(markup, "{}<code>{}</code>", escape(before), escape(code));
+        rest = after;
+    }
+    markup + &escape(rest)
 }
 
 fn date(seconds: u64) -> String {
@@ -170,15 +183,16 @@ impl Section<'_> {
             self.percentiles(),
             self.timeline("Median latency", "ms", |point| point.p50),
             self.timeline("99th percentile of latency", "ms", |point| point.p99),
-            self.timeline("Throughput", &format!("{unit} per second"), |point| point.count as f64),
+            self.throughput(unit),
             self.usage("CPU of the server", "cores", |sample| sample.cores),
             self.usage("Resident memory of the server", "MB", |sample| sample.rss_bytes as f64 / 1e6),
         ];
         let mut text = format!("<section><h2>{}</h2>{}", escape(name), self.legend());
         let _ = write!(text, r#"<div class="plots">{}</div><ul class="notes">"#, plots.concat());
-        for row in &self.rows {
-            for note in notes(row).into_iter().chain(processes(row)) {
-                let _ = write!(text, "<li{}>{}</li>", mark(!row.is_valid()), escape(&note));
+        for rounds in sides(self.rows.iter().copied()) {
+            let side = merge(&rounds);
+            for note in notes(&rounds).into_iter().chain(processes(&side)) {
+                let _ = write!(text, "<li{}>{}</li>", mark(!side.is_valid()), prose(&note));
             }
         }
         text + "</ul></section>"
@@ -222,6 +236,11 @@ impl Section<'_> {
         figure(caption, &lines, &time_axis("seconds", &lines), unit)
     }
 
+    fn throughput(&self, unit: &str) -> String {
+        let lines = self.lines(|row| counts_of_whole_seconds(&row.timeline));
+        figure("Throughput", &lines, &time_axis("seconds", &lines), &format!("{unit} per second"))
+    }
+
     fn usage(&self, caption: &str, unit: &str, value: fn(&Sample) -> f64) -> String {
         let lines =
             self.lines(|row| row.samples.iter().map(|sample| (sample.second, value(sample))).collect());
@@ -231,6 +250,17 @@ impl Section<'_> {
     fn lines(&self, points: impl Fn(&Row) -> Vec<(f64, f64)>) -> Vec<Line> {
         self.rows.iter().map(|row| Line { class: self.class(row), points: points(row) }).collect()
     }
+}
+
+/// The count of each second before the last one, within which the load has ended. The timeline lacks the seconds without
+/// a response.
+fn counts_of_whole_seconds(timeline: &[TimelinePoint]) -> Vec<(f64, f64)> {
+    let count = |second| {
+        let found = timeline.binary_search_by_key(&second, |point| point.second);
+        found.map_or(0, |index| timeline[index].count)
+    };
+    let last = timeline.last().map_or(0, |point| point.second);
+    (0..last).map(|second| (second as f64, count(second) as f64)).collect()
 }
 
 fn processes(row: &Row) -> impl Iterator<Item = String> {
@@ -297,7 +327,12 @@ mod tests {
         for scenario in ["sync", "deliveries", "sync", "deliveries"] {
             report.rows.extend([row("A", scenario, 1.0), row("B", scenario, 1.0)]);
         }
-        report.comparisons.extend(Comparison::of(&[(row("A", "sync", 1.0), row("B", "sync", 1.0))]));
+        let mut measured = row("A", "sync", 1.0);
+        report.comparisons.extend(Comparison::of(&[(measured.clone(), row("B", "sync", 1.0))]));
+        assert_eq!(html(&report).matches("<table>").count(), 1, "there is no ratio");
+        measured.latency.p50 = 2.0;
+        let other = Row { endpoint: "B".to_owned(), ..measured.clone() };
+        report.comparisons.extend(Comparison::of(&[(measured, other)]));
         let page = html(&report);
         assert_eq!(page.matches("<table>").count(), 2);
         let plots: Vec<_> = page.split("<svg").skip(1).collect();
@@ -308,5 +343,25 @@ mod tests {
                 [2, 2]
             );
         }
+    }
+
+    #[test]
+    fn the_throughput_has_no_partial_second_and_hides_no_empty_one() {
+        let point = |(second, count)| TimelinePoint { second, count, p50: 1.0, p99: 1.0 };
+        let timeline = [(0, 8), (2, 8), (3, 2)].map(point);
+        assert_eq!(counts_of_whole_seconds(&timeline), [(0.0, 8.0), (1.0, 0.0), (2.0, 8.0)]);
+
+        let mut report = Report::begin(Vec::new());
+        report.rows.push(Row { timeline: [(0, 8), (1, 2)].map(point).into(), ..row("A", "lists", 1.0) });
+        let page = html(&report);
+        assert!(page.contains("Median latency") && !page.contains("Throughput"), "{page}");
+    }
+
+    #[test]
+    fn commands_in_backticks_become_code_and_stay_escaped() {
+        assert_eq!(
+            prose("run `a <b>` or `c`, <i> `"),
+            "run <code>a &lt;b&gt;</code> or <code>c</code>, &lt;i&gt; `"
+        );
     }
 }

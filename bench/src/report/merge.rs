@@ -7,7 +7,7 @@ use crate::schedule::AchievedFraction;
 use crate::servers::Usage;
 
 /// The rounds of each scenario and endpoint, in the order of their first rounds. None is empty.
-pub(super) fn sides(rows: &[Row]) -> Vec<Vec<&Row>> {
+pub(super) fn sides<'a>(rows: impl IntoIterator<Item = &'a Row>) -> Vec<Vec<&'a Row>> {
     let mut sides: Vec<Vec<&Row>> = Vec::new();
     for row in rows {
         match sides.iter_mut().find(|side| side[0].endpoint == row.endpoint && side[0].what == row.what) {
@@ -31,8 +31,8 @@ pub(super) fn merge(rounds: &[&Row]) -> Row {
         void: rounds.iter().any(|row| row.void),
         count: rounds.iter().map(|row| row.count).sum(),
         latency: Percentiles {
-            p50: median(values(|row| row.latency.p50).collect()),
-            p99: median(values(|row| row.latency.p99).collect()),
+            p50: median_wait(rounds, |latency| latency.p50).unwrap_or_default(),
+            p99: median_wait(rounds, |latency| latency.p99).unwrap_or_default(),
             max: values(|row| row.latency.max).fold(0.0, f64::max),
             ..Percentiles::default()
         },
@@ -44,6 +44,13 @@ pub(super) fn merge(rounds: &[&Row]) -> Row {
         figures: figures(rounds),
         ..Row::default()
     }
+}
+
+/// The median of a percentile over the rounds that had a response; `None` if none had.
+pub(super) fn median_wait(rounds: &[&Row], percentile: fn(&Percentiles) -> f64) -> Option<f64> {
+    let measured = rounds.iter().filter(|row| row.has_responses());
+    let waits: Vec<_> = measured.map(|row| percentile(&row.latency)).collect();
+    (!waits.is_empty()).then(|| median(waits))
 }
 
 fn servers(rounds: &[&Row]) -> Vec<Usage> {
@@ -123,5 +130,13 @@ mod tests {
         assert_eq!((a.count, a.failed(), a.latency.p99, a.latency.max), (30, 3, 2.0, 900.0));
         assert_eq!((a.figure("writes"), a.figure("write p50 ms")), (Some(6.0), Some(2.0)));
         assert_eq!((a.void, a.held.0, b.void, b.count), (true, 0.5, false, 10));
+    }
+
+    #[test]
+    fn a_round_without_a_response_has_no_wait() {
+        let latency = Percentiles { p50: 8.0, p99: 9.0, ..Percentiles::default() };
+        let measured = Row { count: 1, latency, ..Row::default() };
+        let merged = merge(&[&Row::default(), &measured, &Row::default()]);
+        assert_eq!((merged.latency.p50, merged.latency.p99), (8.0, 9.0));
     }
 }

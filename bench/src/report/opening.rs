@@ -24,7 +24,7 @@ fn quicker_side(comparison: &Comparison, subjects: &[Subject]) -> String {
     let (Some(median), Some(tail)) = (ratio(MEDIAN_WAIT), ratio(TAIL_WAIT)) else {
         return "no wait was measured on at least one side.".to_owned();
     };
-    let is_a_quicker = median.median < 1.0;
+    let is_a_quicker = median.ratio < 1.0;
     let [quicker, slower] =
         if is_a_quicker { [&comparison.a, &comparison.b] } else { [&comparison.b, &comparison.a] }
             .map(|name| side(name, subjects));
@@ -35,7 +35,7 @@ fn quicker_side(comparison: &Comparison, subjects: &[Subject]) -> String {
     let claim = if median.is_even() {
         format!("{quicker} was as quick as {slower}")
     } else {
-        let factor = median.median.max(1.0 / median.median);
+        let factor = median.ratio.max(1.0 / median.ratio);
         format!("{quicker} was {factor:.*} times as quick as {slower}", if factor < 2.0 { 2 } else { 1 })
     };
     let waits =
@@ -59,20 +59,26 @@ fn side(name: &str, subjects: &[Subject]) -> String {
     if is_weir { format!("{name} (weir)") } else { name.to_owned() }
 }
 
-/// The number of checked responses, and the faults that the checks cannot notice.
+/// The number of checked responses, and the faults that the checks cannot notice. It is for a run that was completed,
+/// since a wrong response ends a run.
 pub(super) fn checks(rows: &[Row], subjects: &[Subject]) -> String {
     let checked: u64 = rows.iter().filter(|row| row.has_own_window()).map(|row| row.checked).sum();
+    if checked == 0 {
+        return "No response was checked.".to_owned();
+    }
     let count = format!("{checked} responses and events were checked");
     let Some(first) = subjects.first().and_then(|subject| subject.reference.as_ref()) else {
-        return format!("{count}, each only by itself. A missing or outdated object goes unnoticed.");
+        return format!(
+            "{count}, each only by itself, and none was wrong. A missing or outdated object goes unnoticed."
+        );
     };
     let has_one_reference = subjects.iter().all(|subject| subject.reference.as_ref() == Some(first));
     if has_one_reference && subjects.iter().any(|subject| subject.name != *first) {
-        return format!("{count} against the objects at {first}.");
+        return format!("{count} against the objects at {first}, and none was wrong.");
     }
     format!(
-        "{count} against a first list from the same endpoint. An object that it always lacks, or always serves in an old \
-         version, goes unnoticed; to notice that, --compare two endpoints of one cluster."
+        "{count} against a first list from the same endpoint, and none was wrong. An object that it always lacks, or \
+         always serves in an old version, goes unnoticed; to notice that, --compare two endpoints of one cluster."
     )
 }
 
@@ -100,7 +106,10 @@ mod tests {
 
     /// A round at B has a median of 10 ms and a 99th percentile of 20 ms.
     fn result(rounds_at_a: Vec<Row>) -> String {
-        let pairs: Vec<_> = rounds_at_a.into_iter().map(|a| (a, row("B", 10.0, 20.0))).collect();
+        result_of_pairs(rounds_at_a.into_iter().map(|a| (a, row("B", 10.0, 20.0))).collect())
+    }
+
+    fn result_of_pairs(pairs: Vec<(Row, Row)>) -> String {
         let comparisons = Comparison::of(&pairs).into_iter().collect();
         let rows = pairs.into_iter().flat_map(<[Row; 2]>::from).collect();
         let report = Report { rows, comparisons, ..Report::begin(Vec::new()) };
@@ -116,6 +125,21 @@ mod tests {
             "lists: A (weir) was 10.0 times as quick as B. The median wait was 1 ms against 10 ms, and the 99th \
              percentile 2 ms against 20 ms."
         );
+    }
+
+    #[test]
+    fn the_factor_is_that_of_the_waits_beside_it() {
+        for (waits, claim, printed) in [
+            // The median of these rounds' ratios is 0.75.
+            (vec![(15.0, 20.0), (22.0, 30.0), (40.0, 21.0)], "B was as quick as A", "21 ms against 22 ms"),
+            (vec![(15.0, 20.0), (42.0, 56.0), (50.0, 21.0)], "B was 2.0 times", "21 ms against 42 ms"),
+            (vec![(10.6, 11.4)], "A (weir) was 1.08 times", "10.6 ms against 11.4 ms"),
+            (vec![(0.106, 0.114)], "A (weir) was 1.08 times", "0.106 ms against 0.114 ms"),
+        ] {
+            let pairs = waits.into_iter().map(|(a, b)| (row("A", a, a), row("B", b, b)));
+            let text = result_of_pairs(pairs.collect());
+            assert!(text.contains(claim) && text.contains(&format!("median wait was {printed}")), "{text}");
+        }
     }
 
     #[test]
@@ -142,8 +166,8 @@ mod tests {
         let breakdown = Row { figures: Vec::new(), ..row("A", 1.0, 1.0) };
         let rows = [row("A", 1.0, 1.0), row("B", 1.0, 1.0), breakdown];
         for (subjects, expected) in [
-            (vec![subject("A", Some("B")), subject("B", Some("B"))], "against the objects at B."),
-            (vec![subject("A", Some("C"))], "against the objects at C."),
+            (vec![subject("A", Some("B")), subject("B", Some("B"))], "against the objects at B,"),
+            (vec![subject("A", Some("C"))], "against the objects at C,"),
             (vec![subject("A", Some("A"))], "always lacks"),
             (vec![subject("A", Some("A")), subject("B", Some("B"))], "always lacks"),
             (vec![subject("A", None)], "each only by itself"),
@@ -153,6 +177,8 @@ mod tests {
                 text.starts_with("20 responses and events were checked") && text.contains(expected),
                 "{text}"
             );
+            assert!(text.contains(", and none was wrong."), "{text}");
         }
+        assert_eq!(checks(&[], &[subject("A", None)]), "No response was checked.");
     }
 }

@@ -1,7 +1,8 @@
 //! Sums up the rounds of a run: what the load cost the apiserver, and how long its clients waited.
 
-use super::compare::{Comparison, median};
-use super::table::{comparison_cells, milliseconds};
+use super::compare::Comparison;
+use super::merge::median_wait;
+use super::table::{comparison_cells, milliseconds, wait_cell};
 use super::verdict::verdicts;
 use super::{Failure, Figure, MIN_CPU_SECONDS, Report, Row, TOO_SMALL};
 
@@ -71,7 +72,7 @@ pub(super) fn cost_cells(rows: &[Row]) -> Vec<Vec<String>> {
 /// The result of an endpoint over all its rows. The text continues a sentence that names the endpoint.
 pub(super) fn answer(rows: &[Row], endpoint: &str) -> Option<String> {
     let all = of_endpoint(rows, endpoint)?;
-    let waits = waits(rows, endpoint)?;
+    let waits = waits(rows, endpoint).unwrap_or_else(|| "No wait was measured.".to_owned());
     let cost = match (all.sum(Figure::SERVER_CPU), all.sum(Figure::SERVER_REQUESTS)) {
         (Some(_), Some(requests)) if all.is_cpu_within_noise() => {
             format!("the load cost the apiserver {requests:.0} requests, and CPU time that is {TOO_SMALL}")
@@ -89,20 +90,22 @@ pub(super) fn answer(rows: &[Row], endpoint: &str) -> Option<String> {
     let retried = all.retries();
     let most = groups(rows, |_| "").iter().map(|rounds| rounds.0.len()).max()?;
     let incomplete = match all.0.iter().filter(|row| !row.void).count() {
+        0 => " No measurement had its whole load.".to_owned(),
         valid if valid < most => format!(" Only {valid} of {most} measurements had their whole load."),
         _ => String::new(),
     };
     Some(format!("{cost}.{mirrored} {waits}{retried}{failed}{incomplete}"))
 }
 
-/// A sentence on the median wait of the endpoint's slowest scenario, and on its worst round.
+/// A sentence on the median wait of the endpoint's slowest scenario, and on its worst round. `None` without a response.
 fn waits(rows: &[Row], endpoint: &str) -> Option<String> {
     let mut scenarios = by_scenario(rows);
     scenarios.retain(|rounds| rounds.first().endpoint == endpoint);
-    let slowest = scenarios.iter().max_by(|a, b| a.p50().total_cmp(&b.p50()))?;
+    let medians = scenarios.iter().filter_map(|rounds| Some((rounds, rounds.p50()?)));
+    let (slowest, median) = medians.max_by(|(_, a), (_, b)| a.total_cmp(b))?;
     let rounds = scenarios.iter().flat_map(|rounds| &rounds.0);
     let worst = rounds.max_by(|a, b| a.latency.p99.total_cmp(&b.latency.p99))?;
-    let [median, tail] = [slowest.p50(), worst.latency.p99].map(milliseconds);
+    let [median, tail] = [median, worst.latency.p99].map(milliseconds);
     Some(if scenarios.len() == 1 {
         format!("The median wait was {median} ms, and the longest at the 99th percentile was {tail} ms.")
     } else {
@@ -211,12 +214,12 @@ impl Rounds<'_> {
         format!(" Clients retried {count} requests, for example after {cause:?}.")
     }
 
-    fn p50(&self) -> f64 {
-        median(self.0.iter().map(|row| row.latency.p50).collect())
+    fn p50(&self) -> Option<f64> {
+        median_wait(&self.0, |latency| latency.p50)
     }
 
-    fn p99(&self) -> f64 {
-        median(self.0.iter().map(|row| row.latency.p99).collect())
+    fn p99(&self) -> Option<f64> {
+        median_wait(&self.0, |latency| latency.p99)
     }
 
     fn cells(&self) -> Option<Vec<String>> {
@@ -237,8 +240,8 @@ impl Rounds<'_> {
                 "{:.0}",
                 self.0.iter().filter_map(|row| row.figure(Figure::SERVER_MEMORY)).fold(0.0, f64::max)
             ),
-            milliseconds(self.p50()),
-            milliseconds(self.p99()),
+            wait_cell(self.p50()),
+            wait_cell(self.p99()),
         ])
     }
 }
@@ -254,6 +257,7 @@ mod tests {
             endpoint: endpoint.to_owned(),
             latency: Percentiles { p99, ..Percentiles::default() },
             figures: vec![Figure { what: Figure::LATENESS, value: 0.0 }],
+            count: 1,
             void,
             ..Row::default()
         };

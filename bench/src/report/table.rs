@@ -28,7 +28,7 @@ const COMPARISON_HEADERS: [&str; 7] = ["scenario", "metric", "A", "B", "A / B", 
 /// Renders the rows, followed by notes on void rows, extra metrics and failures.
 pub fn table(rows: &[Row]) -> String {
     let mut text = aligned(&row_cells(rows));
-    for note in rows.iter().flat_map(notes) {
+    for note in rows.iter().flat_map(|row| notes(&[row])) {
         let _ = writeln!(text, "{note}");
     }
     text
@@ -39,17 +39,13 @@ pub(super) fn table_of_sides(rows: &[Row]) -> String {
     let sides = sides(rows);
     let merged: Vec<_> = sides.iter().map(|rounds| merge(rounds)).collect();
     let mut text = aligned(&row_cells(&merged));
-    for (rounds, row) in sides.iter().zip(&merged) {
-        // Only the round itself shows why it is void.
-        let void = rounds.iter().copied().find_map(void_note);
-        for note in void.into_iter().chain(detail_notes(row)) {
-            let _ = writeln!(text, "{note}");
-        }
+    for note in sides.iter().flat_map(|rounds| notes(rounds)) {
+        let _ = writeln!(text, "{note}");
     }
     text
 }
 
-/// Renders A/B comparisons: the median and range of the per-round ratios.
+/// Renders A/B comparisons: both medians, their ratio, and the range of the rounds' ratios.
 pub fn comparisons(all: &[Comparison]) -> String {
     aligned(&comparison_cells(all))
 }
@@ -67,8 +63,8 @@ pub(super) fn comparison_cells(all: &[Comparison]) -> Vec<Vec<String>> {
     for Comparison { what: name, ratios, void, .. } in all {
         let name = if *void { format!("{name} VOID") } else { name.clone() };
         lines.extend(ratios.iter().map(|ratio| {
-            let Ratio { figure, a, b, median, lowest, highest, .. } = ratio;
-            let numbers = [a, b, median, lowest, highest].map(|number| format!("{number:.3}"));
+            let Ratio { figure, a, b, ratio, lowest, highest, .. } = ratio;
+            let numbers = [a, b, ratio, lowest, highest].map(|number| format!("{number:.3}"));
             [vec![name.clone(), (*figure).to_owned()], numbers.to_vec()].concat()
         }));
     }
@@ -94,15 +90,16 @@ pub(super) fn aligned(lines: &[Vec<String>]) -> String {
 
 fn cells(row: &Row) -> Vec<String> {
     let achieved = format!("{:.0} %", row.held.0 * 100.0);
+    let wait = |value| wait_cell(row.has_responses().then_some(value));
     vec![
         row.endpoint.clone(),
         row.what.clone(),
         row.planned_rate.map_or_else(String::new, |rate| format!("{rate:.1}/s")),
         if row.void { format!("{achieved} VOID") } else { achieved },
         row.count.to_string(),
-        milliseconds(row.latency.p50),
-        milliseconds(row.latency.p99),
-        milliseconds(row.latency.max),
+        wait(row.latency.p50),
+        wait(row.latency.p99),
+        wait(row.latency.max),
         format!("{:.1}", row.bytes as f64 / 1e6),
         match row.cpu_each() {
             None => "-".to_owned(),
@@ -115,8 +112,21 @@ fn cells(row: &Row) -> Vec<String> {
     ]
 }
 
+/// Has three digits or more, so that a reader who divides two waits gets the factor beside them.
 pub(super) fn milliseconds(value: f64) -> String {
-    if value < 10.0 && value.fract() != 0.0 { format!("{value:.2}") } else { format!("{value:.0}") }
+    let decimals = match value {
+        _ if value.fract() == 0.0 => 0,
+        ..1.0 => 3,
+        ..10.0 => 2,
+        ..100.0 => 1,
+        _ => 0,
+    };
+    format!("{value:.decimals$}")
+}
+
+/// The cell of a wait, which is unknown without a response.
+pub(super) fn wait_cell(wait: Option<f64>) -> String {
+    wait.map_or_else(|| "-".to_owned(), milliseconds)
 }
 
 fn line(text: &mut String, cells: &[String], widths: &[usize]) {
@@ -126,9 +136,11 @@ fn line(text: &mut String, cells: &[String], widths: &[usize]) {
     text.push_str("|\n");
 }
 
-/// The sentences on a row's void result, extra metrics and failures.
-pub(super) fn notes(row: &Row) -> Vec<String> {
-    void_note(row).into_iter().chain(detail_notes(row)).collect()
+/// The sentences on a side's void result, extra metrics and failures, each once for all its rounds.
+pub(super) fn notes(rounds: &[&Row]) -> Vec<String> {
+    // Only the round itself shows why it is void.
+    let void = rounds.iter().copied().find_map(void_note);
+    void.into_iter().chain(detail_notes(&merge(rounds))).collect()
 }
 
 fn void_note(row: &Row) -> Option<String> {

@@ -11,7 +11,7 @@ use super::compare::{Comparison, Ratio};
 pub const DECISIVE_ROUNDS: u32 = 8;
 /// The highest probability with which equal endpoints get a difference in one metric: just above 1/128.
 const MAX_CHANCE: f64 = 0.008;
-/// The smallest median ratio that counts as a difference.
+/// The smallest ratio that counts as a difference.
 const MIN_RATIO: f64 = 1.05;
 
 /// Whether two endpoints differ in one metric.
@@ -19,9 +19,9 @@ const MIN_RATIO: f64 = 1.05;
 pub(super) enum Verdict {
     AIsHigher,
     AIsLower,
-    /// Enough rounds have a median ratio close to 1.
+    /// There are enough rounds, and the ratio is close to 1.
     NoDifference,
-    /// There are too few rounds, or too few that agree with the median.
+    /// There are too few rounds, or too few that agree with the ratio.
     Inconclusive,
     /// An endpoint did not get or did not answer its whole load.
     Void,
@@ -61,7 +61,7 @@ impl Verdict {
             _ if ratio.rounds < DECISIVE_ROUNDS as usize => Self::Inconclusive,
             _ if ratio.is_even() => Self::NoDifference,
             _ if chance(ratio.agreeing, ratio.rounds) > MAX_CHANCE => Self::Inconclusive,
-            _ if ratio.median > 1.0 => Self::AIsHigher,
+            _ if ratio.ratio > 1.0 => Self::AIsHigher,
             _ => Self::AIsLower,
         }
     }
@@ -84,9 +84,9 @@ impl Serialize for Verdict {
 }
 
 impl Ratio {
-    /// Whether the median is too close to 1 to count as a difference.
+    /// Whether the ratio is too close to 1 to count as a difference.
     pub(super) fn is_even(&self) -> bool {
-        self.median < MIN_RATIO && self.median > 1.0 / MIN_RATIO
+        self.ratio < MIN_RATIO && self.ratio > 1.0 / MIN_RATIO
     }
 }
 

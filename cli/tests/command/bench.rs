@@ -54,7 +54,9 @@ fn rows_are_printed_and_written() {
         bench(&target).args(lists).args(count).args(["--json", &json, "--html", &page]).output().unwrap();
     assert_completed(&listed);
     let rows = text(&listed.stdout);
-    assert!(rows.starts_with("40 responses and events were checked against a first list"), "{rows}");
+    let checks = "40 responses and events were checked against a first list from the same endpoint, and none was wrong.";
+    // A loaded machine may miss the rate, which the report then says first.
+    assert!(rows.lines().take(2).any(|line| line.starts_with(checks)), "{rows}");
     assert_eq!(rows.lines().filter(|line| line.contains("| configmaps ")).count(), 2, "{rows}");
     let report: serde_json::Value = serde_json::from_slice(&std::fs::read(&json).unwrap()).unwrap();
     assert_eq!(report["rows"][0]["checked"], 20);
@@ -130,6 +132,8 @@ fn void_and_slow_runs_have_their_exit_codes_and_clean_deletes_the_objects() {
     let stderr = text(&missing.stderr);
     assert_eq!(missing.status.code(), Some(3), "{stderr}");
     assert!(stderr.contains("failed 3 times: 404 Not Found") && !stderr.contains("less load"), "{stderr}");
+    let stdout = text(&missing.stdout);
+    assert!(stdout.starts_with("The results are not valid: ") && !stdout.contains("wait was 0"), "{stdout}");
     assert!(stderr.contains(": phase 1 of 1\n"), "no progress in {stderr}");
 
     let kept = text(&unasked("clean --keep-namespaces").stdout);
