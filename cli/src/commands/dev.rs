@@ -362,16 +362,25 @@ fn duration_flag(name: &str, time: Duration) -> [String; 2] {
 
 /// Prints example commands to run in another terminal.
 fn print_examples(address: SocketAddr, kubeconfig: &Path, backend: &Backend) {
-    let kubectl = format!("kubectl --kubeconfig {}", output::shell_word(kubeconfig));
+    let kubeconfig = output::shell_word(kubeconfig);
+    let kubectl = format!("kubectl --kubeconfig {kubeconfig}");
     let curl = format!("curl -sk -H 'Authorization: Bearer {TOKEN}'");
     announce("\nin another terminal:\n");
     announce(&format!("  {kubectl} get pods -A --watch"));
-    let Backend::Simulated(..) = backend else { return };
+    let Backend::Simulated(cluster, _) = backend else { return };
     announce(&format!("  {kubectl} create configmap hello --from-literal=a=b"));
     announce(&format!("  {curl} -i 'https://{address}/api/v1/pods?resourceVersion=0&limit=1' | head -c 600"));
     announce(&format!(
         "  {curl} \"https://{address}/apis/metering.weir.test/v1/gauges?resourceVersion=0&\
          shardSelector=shardRange(object.metadata.uid,'0x0','0x8000000000000000')\" | head -c 600\n"
+    ));
+    let direct = cluster.kubeconfig();
+    let direct = output::shell_word(&direct);
+    announce("to try a comparison, whose second kubeconfig leads directly to the simulated apiserver:\n");
+    announce(&format!("  weir bench fill --i-own-this-cluster --kubeconfig {direct} --count 20"));
+    announce(&format!(
+        "  weir bench lists --i-own-this-cluster --compare {kubeconfig} {direct} --shape node --freshness any \
+         --rate 10 --no-metrics\n"
     ));
 }
 

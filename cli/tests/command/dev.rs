@@ -203,6 +203,26 @@ async fn dev_ends_on_an_interrupt_and_leaves_no_files_behind() {
 }
 
 #[test]
+fn the_printed_comparison_has_weir_on_one_side_and_the_apiserver_on_the_other() {
+    let mut running = Running::start("printed-comparison", &["--pods", "10", "--changes", "1"]);
+    running.ready();
+    let lines = std::iter::repeat_with(|| running.line()).take_while(|line| !line.is_empty());
+    let commands: Vec<_> = lines.filter(|line| line.starts_with("  weir bench ")).take(2).collect();
+    let run = |line: String| {
+        let mut shell = assert_cmd::Command::new("sh");
+        let script = line.trim().replacen("weir", r#""$0""#, 1);
+        let weir = assert_cmd::cargo::cargo_bin("weir");
+        let output = shell.args(["-c", &script]).arg(weir).timeout(LIMIT).output().unwrap();
+        // A loaded machine may miss the rate.
+        assert!(matches!(output.status.code(), Some(0 | 3)), "{line}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    run(commands[0].clone());
+    let report = run(format!("{} --count 1 --rounds 1", commands[1].trim()));
+    assert!(report.contains("Through weir (A") && report.contains("Directly (B"), "{report}");
+}
+
+#[test]
 fn mirroring_an_unknown_resource_is_a_usage_error() {
     let mut command = assert_cmd::Command::cargo_bin("weir").unwrap();
     command.args(["dev", "--listen", "127.0.0.1:0", "--mirror", "gadgets.weir.test"]).timeout(LIMIT);
