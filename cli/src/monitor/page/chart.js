@@ -2,19 +2,20 @@
 
 /**
  * @typedef {object} Point The mean over an interval.
- * @property {number} from The start, in seconds before now.
- * @property {number} to The end, in seconds before now.
+ * @property {number} from The start, in seconds before the newest sample.
+ * @property {number} to The end, in seconds before the newest sample.
  * @property {number | null} value `null` leaves a gap.
  *
  * @typedef {object} Chart
  * @property {string} unit The label of the vertical axis.
  * @property {{name: string, points: Point[]}[]} series The first one is filled.
  * @property {number} width In pixels.
+ * @property {(age: number) => string} moment The label of the time axis at `age` seconds before its end.
  * @property {number} [max] The top of the vertical axis, if it is fixed.
  */
 
 const HEIGHT = 170;
-const MARGIN = { left: 54, right: 14, top: 8, bottom: 20 };
+const MARGIN = { left: 54, right: 28, top: 8, bottom: 20 };
 const TIME_STEPS = [15, 30, 60, 120, 300, 600];
 const compact = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 });
 
@@ -22,7 +23,7 @@ const compact = new Intl.NumberFormat("en", { notation: "compact", maximumSignif
  * @param {Chart} chart
  * @returns {SVGElement}
  */
-export function drawChart({ unit, series, width, max = 1 }) {
+export function drawChart({ unit, series, width, moment, max = 1 }) {
   const points = series.flatMap((line) => line.points);
   const values = points.map((point) => point.value ?? 0);
   const ticks = valueTicks(Math.min(0, ...values), Math.max(max, ...values));
@@ -41,8 +42,7 @@ export function drawChart({ unit, series, width, max = 1 }) {
   }
   const step = TIME_STEPS.find((step) => span / step <= width / 85) ?? span;
   for (let age = 0; age <= span; age += step) {
-    const text = age === 0 ? "now" : step % 60 === 0 ? `${age / 60} min ago` : `${Math.round(age)} s ago`;
-    svg.append(shape("text", { x: x(age), y: HEIGHT - 4, "text-anchor": "middle" }, text));
+    svg.append(shape("text", { x: x(age), y: HEIGHT - 4, "text-anchor": "middle" }, moment(age)));
   }
   series.forEach(({ points }, index) => {
     for (const run of runs(points)) {

@@ -77,17 +77,19 @@ function apiserverProblems(apiservers) {
  */
 function mirrorProblems(mirrors) {
   return Object.entries({ stale: bad, outdated: warning, refused: warning }).flatMap(([state, problem]) => {
-    const resources = new Set(mirrors.filter((mirror) => mirror.state === state).map((mirror) => mirror.resource));
-    return resources.size > 0 ? [problem(`These mirrors are ${state}: ${[...resources].join(", ")}.`)] : [];
+    const names = mirrors.filter((mirror) => mirror.state === state).map(({ resource, encoding }) => `${resource} (${encoding})`);
+    return names.length > 0 ? [problem(`These mirrors are ${state}: ${[...new Set(names)].join(", ")}.`)] : [];
   });
 }
 
 /**
+ * The status lists every recent failure. A problem is an operation that the log reports, and that has not succeeded since.
  * @param {Status["retries"]} retries
  * @returns {Problem[]}
  */
 function retryProblems(retries) {
-  // Apiservers and shard nodes are judged by their current state.
-  const operations = new Set(retries.map(({ operation }) => operation).filter((name) => !["apiserver", "shard node"].includes(name)));
-  return [...operations].map((name) => warning(`The operation "${name}" has failed repeatedly of late; the log has its error.`));
+  const failing = retries.filter(({ logged, recovered }) => logged && !recovered);
+  // Apiservers and shard nodes have messages of their own.
+  const operations = new Set(failing.map(({ operation }) => operation).filter((name) => !["apiserver", "shard node"].includes(name)));
+  return [...operations].map((name) => warning(`The operation "${name}" keeps failing; the log has its error.`));
 }

@@ -13,7 +13,8 @@ import { expectedReplicas, findProblems, shardState } from "./health.js";
  * @property {boolean} ready
  * @property {string[]} failingChecks
  * @property {number} uptimeSeconds
- * @property {{total: number, reads: number, hits: number, listedUpstream: number, passed: number, saved: number} | null} requests
+ * @property {{total: number, reads: number, hits: number, listedUpstream: number, passed: number} | null} requests
+ * @property {{resource: string, sent: number, notScanned: number, readUpstream: number, scannedUpstream: number}[]} work
  * @property {Record<string, number> | null} failedRequests
  * @property {{purpose: string, requests: number}[]} ownRequests
  * @property {(Size & {resource: string, version: string, encoding: string, state: string, secondsSinceContact: number | null})[]} mirrors
@@ -21,17 +22,18 @@ import { expectedReplicas, findProblems, shardState } from "./health.js";
  * @property {{address: string, secondsSinceConnect: number, reconnects: number}[]} nodes
  * @property {string[]} unreachableNodes
  * @property {{address: string, state: string}[]} apiservers
- * @property {{operation: string}[]} retries
+ * @property {{operation: string, recovered: boolean, logged: boolean}[]} retries
  * @property {Record<string, {notAfter: number}>} certificates
  * @property {{resource: string, reads: number, hits: number, listedUpstream: number, passed: number, passedBecause: {reason: string}[]}[]} resources
  * @property {{reason: string, causes: Cause[]}[]} passed
  * @property {{enabled: boolean, authorizers: string, reason: string, remedy: string | null} | null} localAuthorization
  *
  * @typedef {{uptimeSeconds: number, reads: number, hits: number, listedUpstream: number, passed: number, own: number}} Sample
- * @typedef {{cost: number, requests: number, passed: number, failed: number, bytes: number, maxUncountedCost: number}} Usage
+ * @typedef {{cost: number, requests: number, passed: number, failed: number, bytes: number, sent: number, maxUncountedCost: number}} Usage
  * @typedef {Usage & Record<"verb" | "resource" | "namespace" | "labelSelector" | "fieldSelector" | "shardSelector", string>} Operation
  * @typedef {{windowSeconds: number, total: {cost: number}, clients: (Usage & {user: string, userAgent: string, operations: Operation[]})[]}} Top
  * @typedef {Node | string} Content
+ * @typedef {{status: Status, history: Sample[], top: Top | null, fetchedAt: number}} Reports
  */
 
 const POLL_MILLISECONDS = 2500;
@@ -39,28 +41,56 @@ const TIMEOUT_MILLISECONDS = 10000;
 const SHOWN_CLIENTS = 10;
 const SHOWN_OPERATIONS = 3;
 const SHOWN_RESOURCES = 5;
+const SHOWN_WORK = 10;
 
 /** @type {Record<string, string>} */
 const STATE_COLORS = { ready: "good", local: "good", available: "good", loading: "warning", outdated: "warning", degraded: "warning" };
 
-/** Fetches and shows all reports. While weir does not respond, the last ones stay, in gray. */
+/** @type {Reports | null} */
+let reports = null;
+/** Whether the last poll has succeeded. */
+let isCurrent = false;
+
+/** Fetches and shows all reports. While weir does not respond, the last ones stay, in gray and with times of day. */
 async function refresh() {
   try {
-    /** @type {[Status, Sample[], Top | null]} */
     const [status, history, top] = await Promise.all([get("status"), get("history"), get("top")]);
-    showStatus(status);
-    if (status.requests) {
-      showHistory(history);
-      showTop(top);
-    }
-    find("#error").hidden = true;
+    reports = { status, history, top, fetchedAt: Date.now() };
+    isCurrent = true;
+    showReports(reports);
+    showHealth(status);
   } catch (error) {
-    show("#error", `No current data from weir (${error}). Retrying.`);
-    find("#error").hidden = false;
+    isCurrent = false;
+    const last = reports ? ` The figures below are those of ${dateAndTime(new Date(reports.fetchedAt))}.` : "";
+    show("#error", `No current data from weir (${error}). Retrying.${last}`);
     find("#problems").hidden = true;
     show("#readiness", state("not responding"));
+    if (reports) showReports(reports);
+  } finally {
+    find("#error").hidden = isCurrent;
+    setTimeout(refresh, POLL_MILLISECONDS);
   }
-  setTimeout(refresh, POLL_MILLISECONDS);
+}
+
+/** @param {Reports} reports */
+function showReports({ status, history, top }) {
+  showStatus(status);
+  if (!status.requests) return;
+  showHistory(history);
+  showTop(top);
+}
+
+/**
+ * Names the moment `age` seconds before the reports. `relative` would soon be false if they are not current.
+ * @param {number} age
+ * @param {string} relative
+ * @returns {string}
+ */
+function moment(age, relative) {
+  if (isCurrent || !reports) return relative;
+  const time = new Date(reports.fetchedAt - 1000 * age);
+  const isSameDay = time.toDateString() === new Date(reports.fetchedAt).toDateString();
+  return isSameDay ? time.toLocaleTimeString("en-GB") : dateAndTime(time);
 }
 
 /**
@@ -78,15 +108,16 @@ async function get(path) {
 function showStatus(status) {
   find("main").hidden = false;
   for (const section of document.querySelectorAll(".clients-only")) section.toggleAttribute("hidden", !status.requests);
-  show("#process", `${status.role} · version ${status.version} · up ${duration(status.uptimeSeconds)}`);
-  showHealth(status);
+  const started = moment(status.uptimeSeconds, `${duration(status.uptimeSeconds)} ago`);
+  show("#process", `${status.role} · version ${status.version} · started ${started}`);
+  showWork(status);
   show("#tiles", ...tiles(status));
 
   const mirrors = status.mirrors.map((mirror) => [
     element("span", "", mirror.resource, " ", element("small", "", `${mirror.version} ${mirror.encoding}`)),
     state(mirror.state),
     ...size(mirror),
-    mirror.secondsSinceContact === null ? "–" : `${mirror.secondsSinceContact.toFixed(1)} s ago`,
+    mirror.secondsSinceContact === null ? "–" : moment(mirror.secondsSinceContact, `${mirror.secondsSinceContact.toFixed(1)} s ago`),
   ]);
   const noMirrors = "None. A watch, a repeated list or --mirror starts one.";
   show("#mirrors", table(["Resource", "State", "#Objects", "#Size", "#Contact"], mirrors, noMirrors));
@@ -117,6 +148,40 @@ function showStatus(status) {
 }
 
 /**
+ * Sets the work that mirrors did beside the work that weir caused. Objects and scanned Events are never added up.
+ * @param {Status} status
+ */
+function showWork({ role, requests, work }) {
+  const reader = role === "proxy" ? "this proxy" : "weir";
+  const hasScans = work.some((row) => row.notScanned > 0 || row.scannedUpstream > 0);
+  /** @type {{name: string, field: Exclude<keyof Status["work"][number], "resource">, isGain: boolean, isScan: boolean}[]} */
+  const all = [
+    { name: "Sent by mirrors", field: "sent", isGain: true, isScan: false },
+    { name: `Read by ${reader}`, field: "readUpstream", isGain: false, isScan: false },
+    { name: "Scans avoided", field: "notScanned", isGain: true, isScan: true },
+    { name: `Scanned for ${reader}`, field: "scannedUpstream", isGain: false, isScan: true },
+  ];
+  const columns = all.filter(({ isGain, isScan }) => (requests || !isGain) && (hasScans || !isScan));
+  const rows = work.slice(0, SHOWN_WORK).map((row) => [
+    row.resource,
+    ...columns.map(({ field, isGain, isScan }) => {
+      if (isScan && row.notScanned === 0 && row.scannedUpstream === 0) return "–";
+      return element(isGain ? "strong" : "span", "", count(row[field]));
+    }),
+  ]);
+  const notes = [
+    requests
+      ? `The objects and watch events that mirrors sent to clients, beside those that ${reader} read from the apiserver.`
+      : "The objects and watch events that this shard node read from the apiserver. The proxies count what clients got.",
+    work.length > SHOWN_WORK ? `These are the ${SHOWN_WORK} of ${work.length} resources with the largest gain.` : "",
+    hasScans ? "Scans are the Events that etcd goes through for a list, whatever the list returns." : "",
+    role === "proxy" ? "A proxy does not know what its shard nodes read; `weir status` with a kubeconfig adds up all pods." : "",
+  ];
+  const names = ["Resource", ...columns.map(({ name }) => `#${name}`)];
+  show("#work", table(names, rows, "Nothing has been sent or read yet."), element("p", "muted", ...prose(notes.join(" "))));
+}
+
+/**
  * The header is green only if there is no problem.
  * @param {Status} status
  */
@@ -136,7 +201,8 @@ function showHealth(status) {
 function sessions(nodes) {
   const lines = nodes.map(({ address, secondsSinceConnect, reconnects }) => {
     const [color, verb] = reconnects > 0 ? ["warning", "reconnected"] : ["", "connected"];
-    return element("div", "", address, element("small", color, `${verb} ${duration(secondsSinceConnect)} ago`));
+    const connected = moment(secondsSinceConnect, `${duration(secondsSinceConnect)} ago`);
+    return element("div", "", address, element("small", color, `${verb} ${connected}`));
   });
   return lines.length > 0 ? element("div", "", ...lines) : "–";
 }
@@ -150,34 +216,37 @@ function explain({ explanation, remedy, resources }) {
   const more = resources.length > SHOWN_RESOURCES ? ` and ${resources.length - SHOWN_RESOURCES} more` : "";
   if (resources.length > 0) lines.push(`Resources: ${resources.slice(0, SHOWN_RESOURCES).join(", ")}${more}`);
   if (remedy) lines.push(`Remedy: ${remedy}`);
-  return element("small", "", ...lines.map((line) => element("div", "", line)));
+  return element("small", "", ...lines.map((line) => element("div", "", ...prose(line))));
 }
+
+/**
+ * Shows the commands in backticks as code. It is for weir's own messages, which are written for a terminal.
+ * @type {(text: string) => Content[]}
+ */
+const prose = (text) => text.split(/`([^`]*)`/).map((part, index) => (index % 2 === 1 ? element("code", "", part) : part));
 
 /**
  * @param {Status} status
  * @returns {HTMLElement[]}
  */
-function tiles({ role, requests, failedRequests, ownRequests, mirrors, localAuthorization: local }) {
-  const own = count(ownRequests.reduce((sum, own) => sum + own.requests, 0));
+function tiles({ requests, failedRequests, ownRequests, mirrors, localAuthorization: local }) {
   const ready = mirrors.filter((mirror) => mirror.state === "ready");
   const stored = mirrors.reduce((sum, mirror) => sum + (mirror.bytes ?? 0), 0);
   const encoded = mirrors.reduce((sum, mirror) => sum + (mirror.encodedBytes ?? 0), 0);
   const held = stored ? `${bytes(stored)} in memory` : encoded ? `${bytes(encoded)} of objects on the nodes` : "";
   const mirrorTile = tile("Mirrors ready", `${ready.length} of ${mirrors.length}`, held);
   if (!requests || !local) {
+    const own = count(ownRequests.reduce((sum, own) => sum + own.requests, 0));
     const purposes = ownRequests.map((own) => `${own.purpose} ${count(own.requests)}`);
     return [mirrorTile, tile("Requests to the apiserver", own, purposes.join(", "))];
   }
   const remedy = local.remedy ? `; ${local.remedy}` : "";
   const { reads, hits, listedUpstream } = requests;
   const listed = listedUpstream > 0 ? `; ${count(listedUpstream)} watches got their initial events from the apiserver` : "";
-  // A proxy does not know the requests of the shard nodes.
-  const owner = role === "proxy" ? "the proxy's" : "weir's";
   const failures = Object.values(failedRequests ?? {}).reduce((sum, requests) => sum + requests, 0);
   const failed = failures > 0 ? `; failed requests: ${count(failures)}` : "";
   return [
     tile("Hit ratio", percent(hits - listedUpstream, reads), `of ${count(reads)} reads since the start${listed}${failed}`),
-    tile("Saved requests", count(requests.saved), `${count(hits - listedUpstream)} served, less ${own} of ${owner} own`),
     mirrorTile,
     tile("Local authorization", local.enabled ? "On" : "Off", local.enabled ? `for ${local.authorizers}` : local.reason + remedy),
   ];
@@ -200,21 +269,23 @@ function showHistory(samples) {
   });
   showChart("#hit-ratio", { unit: "% of reads", max: 100, series: [{ name: "hit ratio", points: hitRatio }] });
   const series = [
-    { name: "saved", points: points((rate) => rate("hits") - rate("listedUpstream") - rate("own")) },
+    { name: "served by mirrors", points: points((rate) => Math.max(0, rate("hits") - rate("listedUpstream"))) },
     { name: "passed through", points: points((rate) => rate("passed")) },
     { name: "weir's own", points: points((rate) => rate("own")) },
   ];
-  showChart("#saved", { unit: "requests per second", series });
+  showChart("#requests", { unit: "requests per second", series });
 }
 
 /**
  * @param {string} selector
- * @param {Omit<import("./chart.js").Chart, "width">} chart
+ * @param {Omit<import("./chart.js").Chart, "width" | "moment">} chart
  */
 function showChart(selector, chart) {
   const legend = chart.series.map(({ name }, index) => element("span", `state series-${index}`, name));
   const width = Math.max(find(selector).clientWidth, 240);
-  show(selector, drawChart({ ...chart, width }), element("div", "legend", ...legend));
+  /** @type {(age: number) => string} */
+  const ago = (age) => (age === 0 ? "now" : age % 60 === 0 ? `${age / 60} min ago` : `${Math.round(age)} s ago`);
+  show(selector, drawChart({ ...chart, width, moment: (age) => moment(age, ago(age)) }), element("div", "legend", ...legend));
 }
 
 /** @param {Top | null} top */
@@ -228,7 +299,7 @@ function showTop(top) {
   const row = (name, usage) => [
     name,
     share(usage.cost, top.total.cost, usage.maxUncountedCost > 0 ? "≥ " : ""),
-    ...[usage.requests, usage.passed, usage.failed].map(count),
+    ...[usage.sent, usage.requests, usage.passed, usage.failed].map(count),
     bytes(usage.bytes),
   ];
   const rows = top.clients.slice(0, SHOWN_CLIENTS).flatMap((client) => {
@@ -237,8 +308,8 @@ function showTop(top) {
     const operations = client.operations.slice(0, SHOWN_OPERATIONS);
     return [row(name, client), ...operations.map((operation) => row(element("code", "", describe(operation)), operation))];
   });
-  const columns = ["User, user agent and operations", "#Cost", "#Requests", "#Passed", "#Failed", "#Bytes"];
-  show("#top-window", `last ${duration(top.windowSeconds)}; cost is response bytes plus 64 KiB for each request`);
+  const columns = ["User, user agent and operations", "#Cost", "#Sent by mirrors", "#Requests", "#Passed", "#Failed", "#Bytes"];
+  show("#top-window", `${duration(top.windowSeconds)} until ${moment(0, "now")}; cost is response bytes plus 64 KiB for each request`);
   show("#top", table(columns, rows, "No client has sent a request."));
 }
 
@@ -276,7 +347,7 @@ function table(columns, rows, ifEmpty) {
 
 /** @type {(name: string, value: string, detail: string) => HTMLElement} */
 const tile = (name, value, detail) =>
-  element("div", "tile", element("span", "muted", name), element("strong", "", value), element("small", "", detail));
+  element("div", "tile", element("span", "muted", name), element("strong", "", value), element("small", "", ...prose(detail)));
 
 /** @type {(name: string) => HTMLElement} */
 const state = (name) => element("span", `state ${STATE_COLORS[name] ?? "bad"}`, name);
@@ -302,6 +373,9 @@ function share(part, whole, prefix = "") {
  * @type {(part: number, whole: number) => string}
  */
 const percent = (part, whole) => (whole > 0 ? `${(Math.floor((1000 * part) / whole) / 10).toFixed(1)}%` : "–");
+
+/** @type {(time: Date) => string} */
+const dateAndTime = (time) => time.toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "medium" });
 
 /** @type {(number: number) => string} */
 const count = (number) => number.toLocaleString("en");

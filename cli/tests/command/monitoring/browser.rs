@@ -93,10 +93,12 @@ impl Tab {
         self.call("Page.navigate", &json!({"url": url}));
     }
 
-    /// The value of a JavaScript expression.
+    /// The value of a JavaScript expression, or of the promise that it returns.
     pub(super) fn evaluate(&mut self, expression: &str) -> Value {
-        let outcome =
-            self.call("Runtime.evaluate", &json!({"expression": expression, "returnByValue": true}));
+        let outcome = self.call(
+            "Runtime.evaluate",
+            &json!({"expression": expression, "returnByValue": true, "awaitPromise": true}),
+        );
         assert!(outcome["exceptionDetails"].is_null(), "{expression}: {outcome}");
         outcome["result"]["value"].clone()
     }
