@@ -78,21 +78,26 @@ groups:
           description: >-
             {{ $labels.pod }} passes {{ $value | humanizePercentage }} of these lists and watches through, because a mirror
             is loading or is not proved fresh in time.
-      # The nodes without an agent at weir are compared with their usual number, which a cluster that shrinks does not raise. A
-      # hundredth of the nodes may be joining or down. The last part covers a mirror of nodes that has stopped for lack of readers.
+      # It compares the nodes without an agent at weir with the least number that has lasted ten minutes. A cluster that shrinks
+      # does not raise that number, except by the nodes that are just going: as many as its size has changed of late. A hundredth of
+      # the nodes may be down. The second part covers a mirror of nodes that has stopped, and the third leaves out mere growth.
       - alert: WeirNodesLeft
         expr: |
           (
-            0.99 * max by (namespace) (weir_cluster_nodes{job="weir"} > 0)
+            max by (namespace) (
+              0.99 * (weir_cluster_nodes{job="weir"} > 0)
+                - (max_over_time(weir_cluster_nodes{job="weir"}[10m]) - min_over_time((weir_cluster_nodes{job="weir"} > 0)[10m:1m]))
+            )
               - on (namespace) group_right () sum by (namespace, agent) (weir_agent_nodes{job="weir"})
-            > quantile_over_time(0.1, (
+            > min_over_time(max_over_time((
               max by (namespace) (weir_cluster_nodes{job="weir"} > 0)
                 - on (namespace) group_right () sum by (namespace, agent) (weir_agent_nodes{job="weir"})
-            )[1d:1m])
+            )[10m:1m])[1d:1m])
             or sum by (namespace, agent) (weir_agent_nodes{job="weir"}) == 0
               unless on (namespace) weir_cluster_nodes{job="weir"} > 0
           )
-            and max by (namespace, agent) (max_over_time(weir_agent_nodes{job="weir"}[1d])) > 0
+            and sum by (namespace, agent) (weir_agent_nodes{job="weir"})
+              < max_over_time((sum by (namespace, agent) (weir_agent_nodes{job="weir"}))[1d:1m])
         for: 15m
         labels:
           severity: warning

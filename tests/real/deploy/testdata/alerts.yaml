@@ -200,6 +200,50 @@ tests:
       - {expr: *firing, eval_time: 56m, exp_samples: []}
       - {expr: *firing, eval_time: 80m, exp_samples: []}
 
+  # One node goes each minute, and its Node object two minutes later.
+  - name: a cluster that shrinks slowly
+    interval: 1m
+    input_series:
+      - *serving
+      - series: 'weir_cluster_nodes{job="weir", namespace="weir", pod="a"}'
+        values: 60x21 59-1x29 30x28
+      - series: 'weir_agent_nodes{job="weir", namespace="weir", pod="a", agent="kube-proxy"}'
+        values: 60x19 59-1x29 30x30
+    promql_expr_test:
+      - {expr: *firing, eval_time: 40m, exp_samples: []}
+      - {expr: *firing, eval_time: 50m, exp_samples: []}
+      - {expr: *firing, eval_time: 60m, exp_samples: []}
+      - {expr: *firing, eval_time: 80m, exp_samples: []}
+
+  # Nodes that never read from weir are added.
+  - name: a direct pool grows
+    interval: 1m
+    input_series:
+      - *serving
+      - series: 'weir_cluster_nodes{job="weir", namespace="weir", pod="a"}'
+        values: 22x19 26x60
+      - series: 'weir_agent_nodes{job="weir", namespace="weir", pod="a", agent="kube-proxy"}'
+        values: 20x80
+    promql_expr_test:
+      - {expr: *firing, eval_time: 50m, exp_samples: []}
+      - {expr: *firing, eval_time: 80m, exp_samples: []}
+
+  # The nodes are moved long after the installation, and fall back soon.
+  - name: nodes leave after their first quarter of an hour
+    interval: 1m
+    input_series:
+      - *serving
+      - series: 'weir_cluster_nodes{job="weir", namespace="weir", pod="a"}'
+        values: 10x80
+      - series: 'weir_agent_nodes{job="weir", namespace="weir", pod="a", agent="kube-proxy"}'
+        values: 0x44 10x14 5x20
+    promql_expr_test:
+      - {expr: *firing, eval_time: 59m, exp_samples: []}
+      - expr: count by (alertname, agent) (ALERTS{alertstate="firing"})
+        eval_time: 77m
+        exp_samples:
+          - {labels: '{alertname="WeirNodesLeft", agent="kube-proxy"}', value: 1}
+
   # The mirror of nodes stops after its last reader has left.
   - name: all nodes leave
     interval: 1m
