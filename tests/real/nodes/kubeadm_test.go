@@ -211,9 +211,9 @@ func (r *kubeadmRun) assertAtWeir(t *testing.T, kubeProxies, kubelets int) {
 	})
 	switch {
 	case kubeProxies == 0 && kubelets > 0:
-		r.awaitDoctor(t, fmt.Sprintf("‼ 0 of %d nodes read from weir", r.joined), "the Cilium agent is direct on node1, node2, node3\n")
+		r.awaitDoctor(t, fmt.Sprintf("‼ 0 of %d nodes read from weir", r.joined), "kube-proxy is direct on node1, node2, node3\n")
 	case kubeProxies == 0:
-		r.awaitDoctor(t, fmt.Sprintf("‼ 0 of %d nodes read from weir\n    kube-proxy or the Cilium agent is direct on node1, node2\n", r.joined))
+		r.awaitDoctor(t, fmt.Sprintf("‼ 0 of %d nodes read from weir\n    kube-proxy is direct on node1, node2\n", r.joined))
 	case kubelets == 0:
 		r.awaitDoctor(t, fmt.Sprintf("√ all nodes read from weir, except their kubelets: %d of %[1]d (kube-proxy on %[1]d)", r.joined))
 	case kubelets < r.joined-1:

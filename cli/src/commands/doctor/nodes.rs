@@ -1,6 +1,7 @@
 //! Counts the nodes with the chart's forwarder that read from weir, and names the others.
 //!
-//! A program that reads from weir on one node belongs there on all of them. Only the control plane's kubelets stay direct.
+//! A program that reads from weir on one node belongs there on all of them, and so does any kube-proxy.
+//! Only the control plane's kubelets stay direct.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +25,9 @@ const SYSTEM_PODS: &str = "/api/v1/namespaces/kube-system/pods";
 /// The static pods that the node script starts, and those beside which it starts none.
 const KUBELET_FORWARDERS: &str = "k8s-app%3Dweir-kubelet-forwarder";
 const APISERVERS: &str = "component%3Dkube-apiserver";
+const KUBE_PROXIES: &str = "k8s-app%3Dkube-proxy";
 const KUBELET: &str = "kubelet";
+const KUBE_PROXY: &str = "kube-proxy";
 /// Stands for the client of the DaemonSet's forwarder while no node has one at weir.
 const ANY_AGENT: &str = "kube-proxy or the Cilium agent";
 const MAX_NAMED: usize = 10;
@@ -44,6 +47,7 @@ struct Survey {
     /// The nodes whose kubelet belongs at their own apiserver.
     control_plane: BTreeSet<String>,
     has_kubelet_forwarder: bool,
+    has_kube_proxy: bool,
     /// Whether any pod that serves clients is ready.
     is_weir_ready: bool,
     /// The nodes on which each agent reads from weir.
@@ -97,8 +101,8 @@ impl Survey {
         cluster.for_each(SYSTEM_PODS, FORWARDERS, add).await?;
         let add = |pod: &Value| _ = survey.control_plane.insert(node_of(pod).to_owned());
         cluster.for_each(SYSTEM_PODS, APISERVERS, add).await?;
-        let first = cluster.get(format!("{SYSTEM_PODS}?labelSelector={KUBELET_FORWARDERS}&limit=1")).await?;
-        survey.has_kubelet_forwarder = !items(&first["items"]).is_empty();
+        survey.has_kubelet_forwarder = has_pod(cluster, KUBELET_FORWARDERS).await?;
+        survey.has_kube_proxy = has_pod(cluster, KUBE_PROXIES).await?;
 
         let mut servers = cluster.list(&format!("/api/v1/namespaces/{namespace}/pods"), OF_WEIR).await?;
         // A pod that drains still has its watches.
@@ -165,6 +169,7 @@ impl Survey {
     fn direct_nodes(&self) -> BTreeMap<&str, Vec<&str>> {
         let mut programs: Vec<_> =
             self.agents.keys().map(Text::as_str).filter(|name| *name != KUBELET).collect();
+        programs.extend(self.has_kube_proxy.then_some(KUBE_PROXY));
         if programs.is_empty() {
             programs.push(ANY_AGENT);
         }
@@ -193,6 +198,11 @@ impl Survey {
         });
         counts.collect::<Vec<_>>().join(", ")
     }
+}
+
+async fn has_pod(cluster: &Cluster<'_>, selector: &str) -> Result<bool, ReadError> {
+    let first = cluster.get(format!("{SYSTEM_PODS}?labelSelector={selector}&limit=1")).await?;
+    Ok(!items(&first["items"]).is_empty())
 }
 
 fn node_of(pod: &Value) -> &str {
@@ -272,6 +282,10 @@ mod tests {
             let text = three_nodes(agents).check("weir-forwarder", "look").to_string();
             assert!(text.contains(expected), "{text}");
         }
+        let reset = Survey { has_kube_proxy: true, ..three_nodes(json!({"cilium-agent": all})) };
+        assert!(
+            reset.check("weir-forwarder", "look").to_string().contains("kube-proxy is direct on a, b, c\n")
+        );
         let fallen_back = Survey { has_kubelet_forwarder: true, ..three_nodes(json!({"kube-proxy": all})) };
         assert!(
             fallen_back.check("weir-forwarder", "look").to_string().contains("kubelet is direct on b, c\n")
