@@ -79,7 +79,8 @@ pub use mirror::options::{IDLE_TIMEOUT, MirrorOptions};
 pub use mirror::registry::{Backing, MirrorState, Mirrors, StartError};
 pub use mirror::status::ReplicaReport;
 pub use observe::{
-    AccessLog, Observer, PassedTotal, RequestRecord, RequestSink, RequestTotal, ResponseOutput, Source, Stage,
+    AccessLog, MAX_TEXT_BYTES, Observer, PassedTotal, RequestRecord, RequestSink, RequestTotal,
+    ResponseOutput, Source, Stage,
 };
 pub use passthrough::Passthrough;
 pub use peers::Peers;

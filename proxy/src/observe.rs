@@ -30,7 +30,7 @@ pub use self::metrics::{PassedTotal, RequestTotal};
 use self::metrics::{RequestKind, RequestMetrics, Series};
 pub(crate) use self::output::OutputCounter;
 pub use self::output::ResponseOutput;
-pub use self::record::{RequestRecord, RequestSink, Source, Stage};
+pub use self::record::{MAX_TEXT_BYTES, RequestRecord, RequestSink, Source, Stage};
 use crate::auth::Identity;
 use crate::request::ReadRequest;
 

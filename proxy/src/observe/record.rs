@@ -20,7 +20,7 @@ use crate::pass::{Pass, PassReason};
 use crate::passthrough::{PeerAddress, TRACE_PARENT};
 
 /// The length at which each text from a client is cut. An open watch keeps its record.
-pub(super) const MAX_TEXT_BYTES: usize = 256;
+pub const MAX_TEXT_BYTES: usize = 256;
 
 /// A reader of every request's record.
 pub trait RequestSink: Debug + Send + Sync + 'static {

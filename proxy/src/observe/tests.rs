@@ -8,7 +8,6 @@ use prometheus_client::encoding::prometheus_text;
 use tokio::time::advance;
 
 use super::metrics::MAX_SERIES;
-use super::record::MAX_TEXT_BYTES;
 use super::*;
 use crate::pass::Pass;
 
