@@ -36,7 +36,8 @@ pub(crate) enum FetchError {
     )]
     Forbidden(NodeAddress),
     #[error(
-        "{0} responded with {1}, but not with a report. Give the --admin address of a weir of this release"
+        "{0} responded with {1}, but not with a report. Give the --admin address of a weir of this release, or \
+         --namespace for weir in a cluster"
     )]
     NotAReport(NodeAddress, u16),
 }

@@ -11,7 +11,6 @@ use tokio::net::TcpStream;
 use weir_daemon::Lifecycle;
 use weir_peer::members::NodeAddress;
 use weir_routing::client;
-use weir_routing::install::is_label;
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
 
 use crate::admin_client::{self, parse_address};
@@ -28,10 +27,10 @@ const LOCAL_ADMIN: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCAL
 /// Options of the commands that read the admin ports.
 #[derive(Debug, Args)]
 pub(crate) struct ReportArguments {
-    /// Admin address of one weir process, or of a kubectl port-forward to it. Defaults to 127.0.0.1:9090 if anything
-    /// listens there, and otherwise all of weir's pods in the kubeconfig's cluster are added up.
+    /// Admin address of one weir process, or of a kubectl port-forward to it. Defaults to $WEIR_ADMIN, then to 127.0.0.1:9090 if
+    /// anything listens there. Otherwise all of weir's pods in the kubeconfig's cluster are added up.
     #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
-    #[arg(env = "WEIR_ADMIN", hide_env_values = true, conflicts_with_all = ["kubeconfig", "context", "namespace"])]
+    #[arg(conflicts_with_all = ["kubeconfig", "context", "namespace"])]
     admin: Option<NodeAddress>,
     /// Add up weir's pods in the cluster of this kubeconfig. Defaults to the files in $KUBECONFIG, then ~/.kube/config.
     #[arg(long, value_name = "FILE", value_parser = parse::path_or_empty())]
@@ -40,7 +39,7 @@ pub(crate) struct ReportArguments {
     #[arg(long, value_name = "NAME")]
     context: Option<String>,
     /// Add up weir's pods in this namespace. By default all namespaces are searched.
-    #[arg(short, long, value_name = "NAME", value_parser = namespace)]
+    #[arg(short, long, value_name = "NAME", value_parser = parse::namespace)]
     namespace: Option<String>,
     /// Output format.
     #[arg(short, long, value_name = "FORMAT", value_enum, default_value_t = OutputFormat::Text)]
@@ -61,6 +60,13 @@ impl ReportArguments {
         }
         let origin = Origin::Kubeconfig { path: self.kubeconfig.clone(), context: self.context.clone() };
         let names_cluster = self.kubeconfig.is_some() || self.context.is_some() || self.namespace.is_some();
+        // clap would take the variable for a flag that conflicts with the others.
+        if !names_cluster && let Some(admin) = std::env::var_os("WEIR_ADMIN") {
+            let admin = parse_address(&admin.to_string_lossy());
+            return admin
+                .map(Installation::Process)
+                .map_err(|error| CliError::Usage(format!("WEIR_ADMIN: {error}")));
+        }
         if !names_cluster && (origin.is_absent() || is_listening(LOCAL_ADMIN).await) {
             return Ok(Installation::Process(LOCAL_ADMIN.into()));
         }
@@ -127,8 +133,4 @@ fn require_one_release(pods: &[Value], wanted: Option<&str>) -> anyhow::Result<(
 /// A port whose backlog is full belongs to a process too.
 async fn is_listening(address: SocketAddr) -> bool {
     !matches!(tokio::time::timeout(admin_client::TIMEOUT, TcpStream::connect(address)).await, Ok(Err(_)))
-}
-
-fn namespace(text: &str) -> Result<String, &'static str> {
-    if is_label(text) { Ok(text.to_owned()) } else { Err("expected the name of a namespace, such as weir") }
 }

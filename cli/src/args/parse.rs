@@ -107,6 +107,14 @@ pub(crate) fn path_or_empty() -> impl TypedValueParser<Value = PathBuf> {
     OsStringValueParser::new().map(PathBuf::from)
 }
 
+/// The name of a namespace, which is safe in a path.
+pub(crate) fn namespace(text: &str) -> Result<String, &'static str> {
+    match weir_routing::install::is_label(text) {
+        true => Ok(text.to_owned()),
+        false => Err("expected the name of a namespace, such as weir"),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

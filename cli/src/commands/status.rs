@@ -93,7 +93,7 @@ fn work(report: &StatusReport) -> Vec<String> {
         ));
         header += "\tNOT SCANNED\tSCANNED FOR WEIR";
     }
-    if report.role.as_str() == "proxy" {
+    if report.role.as_str() == "proxy" && report.pods.is_empty() {
         lines.push(
             "The reads of the shard nodes are missing. With --kubeconfig, all pods are added up.".to_owned(),
         );
@@ -195,7 +195,8 @@ fn apiservers(report: &StatusReport) -> Vec<String> {
 fn retries(report: &StatusReport) -> Vec<String> {
     let rows = report.retries.iter().map(|row| {
         let [lasted, since] = [row.seconds, row.seconds_since_failure].map(output::duration);
-        format!("{}\t{}\t{}\t{lasted}\t{since} ago", row.operation, row.subject, row.failures)
+        let recovered = if row.recovered { ", and recovered" } else { "" };
+        format!("{}\t{}\t{}\t{lasted}\t{since} ago{recovered}", row.operation, row.subject, row.failures)
     });
     table("OPERATION\tSUBJECT\tFAILURES\tOVER\tLAST", rows)
 }

@@ -502,6 +502,18 @@ fn a_port_without_a_report_gets_one_message_with_the_remedy() {
     assert_fails(&address, "Start weir with --admin");
 }
 
+#[test]
+fn the_variable_names_the_admin_port_unless_a_flag_names_a_cluster() {
+    let address = weir_daemon::closed_port().unwrap().to_string();
+    for (arguments, expected) in
+        [(&["status"][..], &*address), (&["status", "--kubeconfig", "absent"], "--kubeconfig: ")]
+    {
+        let mut weir = assert_cmd::Command::cargo_bin("weir").unwrap();
+        let output = weir.env("WEIR_ADMIN", &address).args(arguments).timeout(LIMIT).output().unwrap();
+        assert_has(&String::from_utf8_lossy(&output.stderr), &[expected]);
+    }
+}
+
 #[track_caller]
 fn assert_fails(address: &str, remedy: &str) {
     let output = run(&["top", "--admin", address]);
