@@ -81,10 +81,7 @@ fn work(report: &StatusReport) -> Vec<String> {
     let mut total = Work::default();
     report.work.iter().for_each(|row| total.add(row));
     let has_scans = |work: &Work| work.not_scanned > 0 || work.scanned_upstream > 0;
-    let mut lines = vec![format!(
-        "Mirrors sent {}, and weir read {} from the apiserver.",
-        total.sent, total.read_upstream
-    )];
+    let mut lines = Vec::new();
     let mut header = "RESOURCE\tSENT\tREAD UPSTREAM".to_owned();
     if has_scans(&total) {
         lines.push(format!(
@@ -93,6 +90,10 @@ fn work(report: &StatusReport) -> Vec<String> {
         ));
         header += "\tNOT SCANNED\tSCANNED FOR WEIR";
     }
+    lines.push(format!(
+        "Mirrors sent {}, and weir read {} from the apiserver.",
+        total.sent, total.read_upstream
+    ));
     if report.role.as_str() == "proxy" && report.pods.is_empty() {
         lines.push(
             "The reads of the shard nodes are missing. With --kubeconfig, all pods are added up.".to_owned(),
@@ -312,8 +313,8 @@ mod tests {
         let expected = r"weir 1.2.3 (proxy), not ready (failing: not draining), up 2m5s
 
 Work, in objects and watch events
-  Mirrors sent 970, and weir read 31 from the apiserver.
   etcd did not have to scan 48000 Events, and scanned 20 for weir.
+  Mirrors sent 970, and weir read 31 from the apiserver.
   The reads of the shard nodes are missing. With --kubeconfig, all pods are added up.
   RESOURCE  SENT  READ UPSTREAM  NOT SCANNED  SCANNED FOR WEIR
   events    70    25             48000        20
