@@ -45,7 +45,7 @@ func main() {
 	options := ctrl.Options{Metrics: metricsserver.Options{BindAddress: *metricsAddress}}
 
 	group, err := shardmanager.New(config, "site-operator", // sharding
-		shardmanager.Primary(&Site{}), shardmanager.Owned(&corev1.ConfigMap{})) // sharding
+		shardmanager.Primary(&Site{}), shardmanager.OnlyChildren(&corev1.ConfigMap{})) // sharding
 	check(err) // sharding
 
 	mgr, err := ctrl.NewManager(config, group.Options(options)) // sharding

@@ -33,7 +33,19 @@ func (i *informer) AddEventHandlerWithResyncPeriod(handler cache.ResourceEventHa
 }
 
 func (i *informer) AddEventHandlerWithOptions(handler cache.ResourceEventHandler, options cache.HandlerOptions) (cache.ResourceEventHandlerRegistration, error) {
-	return i.SharedIndexInformer.AddEventHandlerWithOptions(takeOverHandler{handler, i.source}, options)
+	v := i.source.newView(handler)
+	added, err := i.SharedIndexInformer.AddEventHandlerWithOptions(v, options)
+	if err == nil {
+		i.source.views.Store(added, v)
+		// A slot may have moved since the view's first event.
+		go v.followPart()
+	}
+	return added, err
+}
+
+func (i *informer) RemoveEventHandler(added cache.ResourceEventHandlerRegistration) error {
+	i.source.views.Delete(added)
+	return i.SharedIndexInformer.RemoveEventHandler(added)
 }
 
 // takeOverHandler presents a slot's first list as an initial list, whose objects a priority queue puts behind changes.
@@ -50,7 +62,7 @@ func (h takeOverHandler) OnAdd(item any, isInInitialList bool) {
 func (s *source) noteFirstLists() {
 	revision := s.revision
 	for slot := range slotCount {
-		if s.listed.slots.Has(uint8(slot)) {
+		if s.listed.held().Has(uint8(slot)) {
 			s.firstLists[slot].CompareAndSwap(nil, &revision)
 		} else {
 			s.firstLists[slot].Store(nil)

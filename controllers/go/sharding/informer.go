@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/http"
 	"reflect"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -59,6 +60,8 @@ func (m *Member) NewInformer(key Key, lw cache.ListerWatcher, example runtime.Ob
 		progress: &progress{kind: kind.Kind, isPrimary: key == Primary}, turn: make(chan struct{}, 1),
 	}
 	s.progress.try = s.try
+	s.widening, s.widen = context.WithCancel(context.Background())
+	s.widened, s.markWidened = context.WithCancel(context.Background())
 	s.onError = func(ctx context.Context, err error) {
 		klog.FromContext(ctx).Info("cannot list or watch a sharded kind; retrying", "kind", s.progress.kind, "err", err)
 	}
@@ -84,6 +87,7 @@ func (i *informer) RunWithContext(ctx context.Context) {
 	i.SharedIndexInformer.RunWithContext(ctx)
 	// The stock informer returns at once from a second call, and keeps running.
 	if m := i.source.member; i.IsStopped() {
+		i.source.markWidened()
 		m.changeCaches(func() { m.removeCache(i.source.progress) })
 	}
 }
@@ -107,6 +111,15 @@ type source struct {
 	// firstLists has the revision of each held slot's first list.
 	firstLists [slotCount]atomic.Pointer[string]
 
+	// widening ends when the informer is to hold all objects, and widened once its store does.
+	widening, widened  context.Context
+	widen, markWidened context.CancelFunc
+	isWidened          atomic.Bool
+	// part has the member's slots at the last list. It is nil until the informer is widened.
+	part atomic.Pointer[Slots]
+	// views has the *view of each handler's registration.
+	views sync.Map
+
 	// turn guards the fields below, which the reflector's list and watch use in turn.
 	turn      chan struct{}
 	listed    target
@@ -122,12 +135,13 @@ func (s *source) IsWatchListSemanticsUnSupported() bool { return true }
 func (s *source) initialList(ctx context.Context, _ metav1.ListOptions) (runtime.Object, error) {
 	s.turn <- struct{}{}
 	defer func() { <-s.turn }()
-	objects, err := s.list(ctx, s.member.currentTarget())
+	objects, err := s.list(ctx, s.target())
 	if err != nil {
 		s.report(err)
 		return nil, err
 	}
 	s.noteFirstLists()
+	s.movePart()
 	list := &internalversion.List{ListMeta: metav1.ListMeta{ResourceVersion: s.revision}}
 	s.delivered = make(map[string]delivery, len(objects))
 	for _, o := range objects {
@@ -137,12 +151,21 @@ func (s *source) initialList(ctx context.Context, _ metav1.ListOptions) (runtime
 	return list, nil
 }
 
+func (s *source) target() target {
+	t := s.member.currentTarget()
+	t.isWhole = s.isWidened.Load()
+	return t
+}
+
 // list returns the objects of the target's slots from a consistent list.
 func (s *source) list(ctx context.Context, t target) (objects []object, err error) {
 	s.listed = t
 	s.revision = ""
-	s.selector = t.slots.selector(s.key.field())
-	if t.slots.Len() == 0 {
+	s.selector = ""
+	if !t.isWhole {
+		s.selector = t.slots.selector(s.key.field())
+	}
+	if t.held().Len() == 0 {
 		return nil, nil
 	}
 	if objects, err = s.listPages(ctx); s.dropSelector(err) {
@@ -186,7 +209,7 @@ func (s *source) listPages(ctx context.Context) (objects []object, err error) {
 	}
 }
 
-func (s *source) holds(o object) bool { return s.listed.slots.Has(s.key.slot(o)) }
+func (s *source) holds(o object) bool { return s.listed.held().Has(s.key.slot(o)) }
 
 // dropSelector goes without the selector until the next list if the error may be the server's refusal of it.
 func (s *source) dropSelector(err error) bool {

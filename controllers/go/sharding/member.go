@@ -61,6 +61,19 @@ type target struct {
 	// current is cancelled when the next epoch starts.
 	current context.Context
 	end     context.CancelFunc
+	// isWhole is set in the target of a widened informer, which holds all other slots too.
+	isWhole bool
+}
+
+func (t target) isSame(other target) bool {
+	return t.epoch == other.epoch && t.isWhole == other.isWhole
+}
+
+func (t target) held() Slots {
+	if t.isWhole {
+		return allSlots
+	}
+	return t.slots
 }
 
 func newTarget(slots Slots, epoch uint64) target {

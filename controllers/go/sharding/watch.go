@@ -69,10 +69,10 @@ func (f *feed) run(ctx context.Context) {
 	f.confirm(ctx)
 	poll := f.member.state.times.poll
 	for backoff := poll / 4; ctx.Err() == nil; {
-		t := f.member.currentTarget()
+		t := f.target()
 		began := time.Now()
 		err := f.follow(ctx, t)
-		if ctx.Err() != nil || t.current.Err() != nil || f.revision != "" && f.dropSelector(err) {
+		if ctx.Err() != nil || !t.isSame(f.target()) || f.revision != "" && f.dropSelector(err) {
 			continue
 		}
 		if apierrors.IsResourceExpired(err) || apierrors.IsGone(err) || apierrors.HasStatusCause(err, metav1.CauseTypeResourceVersionTooLarge) {
@@ -99,7 +99,11 @@ func (f *feed) follow(ctx context.Context, t target) error {
 	requests, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(t.current, cancel)()
-	if f.listed.epoch != t.epoch || f.revision == "" {
+	if !t.isWhole {
+		defer context.AfterFunc(f.widening, cancel)()
+	}
+	// A widened informer lists after a move too, since only a list is sure to have the last owner's writes.
+	if !f.listed.isSame(t) || f.revision == "" {
 		// While a list hangs, the slots that stay open miss every change.
 		listing, stop := context.WithTimeout(requests, f.member.state.times.syncLimit)
 		objects, err := f.list(listing, t)
@@ -108,10 +112,11 @@ func (f *feed) follow(ctx context.Context, t target) error {
 			return err
 		}
 		f.noteFirstLists()
+		f.movePart()
 		f.sendDifference(ctx, objects)
 		f.confirm(ctx)
 	}
-	if t.slots.Len() == 0 {
+	if t.held().Len() == 0 {
 		<-requests.Done()
 		return nil
 	}
@@ -183,7 +188,7 @@ func (f *feed) sendDifference(ctx context.Context, objects []object) {
 	}
 	for key, old := range f.delivered {
 		if uid, found := listed[key]; !found || uid != old.uid {
-			f.remove(ctx, key, !found && !f.listed.slots.Has(old.slot))
+			f.remove(ctx, key, !found && !f.listed.held().Has(old.slot))
 		}
 	}
 	for _, o := range objects {
@@ -263,6 +268,9 @@ func (f *feed) confirm(ctx context.Context) {
 		}
 		return len(f.store.ListKeys()) == len(f.delivered)
 	})
+	if isShown && f.listed.isWhole {
+		f.markWidened()
+	}
 	if isShown {
 		f.member.changeCaches(func() {
 			f.progress.epoch = f.listed.epoch

@@ -16,6 +16,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
+	clocktesting "k8s.io/utils/clock/testing"
 	"sigs.k8s.io/controller-runtime/pkg/cache"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/event"
@@ -59,6 +60,40 @@ func TestOwnerOfANamesSlotReconcilesItIfItHasNoObject(t *testing.T) {
 	r.expectNone("conflict")
 	r.otherLeaves()
 	r.awaitSeen("gone", elsewhere)
+}
+
+func TestEventsForAnotherMembersObjectCostOneGet(t *testing.T) {
+	r := twoPods(t, manager.Options{})
+	existing := nameIn(ours)
+	r.put("Pod", existing, theirs)
+	r.put("ConfigMap", existing, ours)
+	r.complete(r.pods().Watches(&corev1.ConfigMap{}, byName), r.recorder(""))
+	r.start()
+	r.await("the first get", func() bool { return r.hasRequested("get pods") })
+	const rounds = 5
+	for round := range rounds {
+		r.label("ConfigMap", existing, fmt.Sprint("round", round))
+		// The only worker takes this name, which costs a get too, after the other.
+		missing := nameIn(ours + 1 + uint8(round))
+		r.put("ConfigMap", missing, ours)
+		r.awaitSeen("", missing)
+	}
+	// The rig's first ConfigMap may have the name of a slot of ours.
+	if gets := r.countRequests("get pods") - rounds; gets > 2 {
+		t.Errorf("%d gets", gets)
+	}
+}
+
+func TestRequestThatIsPutOffReturnsForTheNextGet(t *testing.T) {
+	clock := clocktesting.NewFakeClock(time.Now())
+	names := newElsewhere(clock)
+	names.add(key("a"))
+	clock.Step(time.Minute)
+	delay := names.untilNextGet(key("a"))
+	clock.Step(delay)
+	if delay != getInterval-time.Minute || names.untilNextGet(key("a")) > 0 || names.untilNextGet(key("b")) > 0 {
+		t.Errorf("the delay is %v, and then %v", delay, names.untilNextGet(key("a")))
+	}
 }
 
 func TestRequestThatPredicatesWouldNotRepeatWaitsForItsSlot(t *testing.T) {
@@ -119,8 +154,8 @@ func TestWholeCachesDoNotCleanUpAnotherMembersObject(t *testing.T) {
 		r.remove(kind, name)
 		r.remove(kind, last)
 	}
-	// Each of the five informers has come to its last event.
-	r.await("five deletions", func() bool { return len(r.recorded("deleted")) >= 5 })
+	// Each of the three informers has come to its last event.
+	r.await("three deletions", func() bool { return len(r.recorded("deleted")) >= 3 })
 	r.awaitSeen("gone", "last")
 	if seen := slices.Concat(r.recorded("deleted"), r.recorded("gone")); slices.Contains(seen, name) {
 		t.Errorf("the member has cleaned up %v", seen)

@@ -7,9 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
-	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/meta"
@@ -29,15 +29,15 @@ const declareOnlyChildren = "if the controllers need only the children of the re
 	"declare the kind with shardmanager.OnlyChildren"
 
 type shardedCache struct {
-	// Cache has this member's part of the declared kinds, and all objects of the others.
+	// Cache has this member's part of the declared kinds until they are widened, and all objects of the others.
 	cache.Cache
 	group  *Group
 	scheme *runtime.Scheme
 	mapper meta.RESTMapper
-	whole  *wholeCache
 	server func() (client.Client, error)
 	// checks has an element for each deletion of a child that is being checked.
-	checks chan struct{}
+	checks    chan struct{}
+	isStarted atomic.Bool
 }
 
 func (g *Group) newCache(create cache.NewCacheFunc, config *rest.Config, options cache.Options) (cache.Cache, error) {
@@ -50,7 +50,6 @@ func (g *Group) newCache(create cache.NewCacheFunc, config *rest.Config, options
 	}
 	c := &shardedCache{
 		Cache: part, group: g, scheme: options.Scheme, mapper: options.Mapper, checks: make(chan struct{}, maxChecks),
-		whole: &wholeCache{create: func() (cache.Cache, error) { return create(config, options) }, logger: g.logger, forms: map[form]*wholeForm{}},
 		server: sync.OnceValues(func() (client.Client, error) {
 			return client.New(config, client.Options{HTTPClient: options.HTTPClient, Scheme: options.Scheme, Mapper: options.Mapper})
 		}),
@@ -106,7 +105,7 @@ func (c *shardedCache) blank(f form) (client.Object, error) {
 }
 
 func (c *shardedCache) Start(ctx context.Context) error {
-	c.whole.setLifetime(ctx)
+	c.isStarted.Store(true)
 	return c.Cache.Start(ctx)
 }
 
@@ -119,22 +118,7 @@ func (c *shardedCache) Get(ctx context.Context, key client.ObjectKey, out client
 		}
 		return c.Cache.Get(ctx, key, out, options...)
 	}
-	if admitted == nil {
-		// A controller must read the cache that its events come from.
-		if whole := c.whole.holding(f); whole != nil {
-			return whole.Get(ctx, key, out, options...)
-		}
-	}
-	found, err := c.blank(f)
-	if err != nil {
-		return err
-	}
-	if err = c.Cache.Get(ctx, key, found, options...); apierrors.IsNotFound(err) {
-		if admitted == nil && c.group.isHandling(ctx) {
-			return c.getFromWhole(ctx, f, key, out, options)
-		}
-		found, err = c.lookUp(ctx, k, f, key, options...)
-	}
+	found, err := c.getDeclared(ctx, k, f, key, options)
 	if err != nil {
 		return err
 	}
@@ -155,14 +139,24 @@ func isSuccessor(a, b metav1.Object) bool {
 	return a.GetName() == b.GetName() && a.GetNamespace() == b.GetNamespace() && a.GetUID() != b.GetUID()
 }
 
-// getFromWhole serves an event handler. Each member handles every event of a kind that is not sharded, one at a time, so a
-// request for each would hold all events up, and with them the start.
-func (c *shardedCache) getFromWhole(ctx context.Context, f form, key client.ObjectKey, out client.Object, options []client.GetOption) error {
-	whole, err := c.useWhole(ctx, f, "a map function gets an object that is not in this replica's part")
+// getDeclared asks the server for an object that the cache may lack only because it holds a part.
+func (c *shardedCache) getDeclared(ctx context.Context, k *kind, f form, key client.ObjectKey, options []client.GetOption) (client.Object, error) {
+	found, err := c.blank(f)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	return whole.Get(ctx, key, out, options...)
+	isWhole := c.group.isWhole(k, f)
+	if err = c.Cache.Get(ctx, key, found, options...); isWhole || !apierrors.IsNotFound(err) {
+		return found, err
+	} else if admissionOf(ctx) != nil || !c.group.isHandling(ctx) {
+		return c.lookUp(ctx, k, f, key, options...)
+	}
+	// Each member handles every event of a kind that is not sharded, one at a time. So a request for each would hold all events
+	// up, and with them the start.
+	if err := c.awaitWhole(ctx, k, f, "a map function gets an object that is not in this replica's part"); err != nil {
+		return nil, err
+	}
+	return found, c.Cache.Get(ctx, key, found, options...)
 }
 
 func (c *shardedCache) List(ctx context.Context, out client.ObjectList, options ...client.ListOption) error {
@@ -178,47 +172,10 @@ func (c *shardedCache) List(ctx context.Context, out client.ObjectList, options 
 	if admitted != nil && k.key == sharding.Owned {
 		reason = "a reconcile lists it; " + declareOnlyChildren
 	}
-	whole, err := c.useWhole(ctx, f, reason)
-	if err != nil {
+	if err := c.awaitWhole(ctx, k, f, reason); err != nil {
 		return err
 	}
-	if admitted != nil && k.key == sharding.Owned {
-		return c.listWithChildren(ctx, whole, admitted.object, out, options)
-	}
-	return whole.List(ctx, out, options...)
-}
-
-// listWithChildren takes the owner's children from this member's part, and all other objects from the whole cache. Only
-// the part is sure to hold the writes of the slot's last owner.
-func (c *shardedCache) listWithChildren(ctx context.Context, whole cache.Cache, owner metav1.Object, out client.ObjectList, options []client.ListOption) error {
-	limit := int((&client.ListOptions{}).ApplyOptions(options).Limit)
-	options = append(slices.Clone(options), client.Limit(0))
-	part := out.DeepCopyObject().(client.ObjectList)
-	if err := c.Cache.List(ctx, part, options...); err != nil {
-		return err
-	}
-	if err := whole.List(ctx, out, options...); err != nil {
-		return err
-	}
-	var items []runtime.Object
-	isListed := map[client.ObjectKey]bool{}
-	take := func(list client.ObjectList, children bool) error {
-		return meta.EachListItem(list, func(item runtime.Object) error {
-			o := item.(client.Object)
-			if key := client.ObjectKeyFromObject(o); metav1.IsControlledBy(o, owner) == children && !isListed[key] {
-				isListed[key] = true
-				items = append(items, o)
-			}
-			return nil
-		})
-	}
-	if err := errors.Join(take(part, true), take(out, false)); err != nil {
-		return err
-	}
-	if limit > 0 && len(items) > limit {
-		items = items[:limit]
-	}
-	return meta.SetList(out, items)
+	return c.Cache.List(ctx, out, options...)
 }
 
 // isPartEnough is true for a reconcile that lists only children, and for an event handler of a sharded controller that looks
@@ -235,27 +192,4 @@ func (c *shardedCache) isPartEnough(ctx context.Context, k *kind) bool {
 		}
 	}
 	return false
-}
-
-func (c *shardedCache) useWhole(ctx context.Context, f form, reason string) (cache.Cache, error) {
-	example, err := c.blank(f)
-	if err != nil {
-		return nil, err
-	}
-	return c.whole.use(ctx, f, example, reason)
-}
-
-func (c *shardedCache) IndexField(ctx context.Context, o client.Object, field string, extract client.IndexerFunc) error {
-	k, f := c.formOf(o)
-	if err := c.Cache.IndexField(ctx, o, field, extract); err != nil || k == nil {
-		return err
-	}
-	return c.whole.prepare(f, func(whole cache.Cache, _ cache.Informer) error {
-		return whole.IndexField(context.WithoutCancel(ctx), o, field, extract)
-	})
-}
-
-func (c *shardedCache) RemoveInformer(ctx context.Context, o client.Object) error {
-	_, f := c.formOf(o)
-	return errors.Join(c.Cache.RemoveInformer(ctx, o), c.whole.remove(ctx, f, o))
 }

@@ -14,6 +14,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/builder"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/config"
+	"sigs.k8s.io/controller-runtime/pkg/controller"
 	"sigs.k8s.io/controller-runtime/pkg/manager"
 	"sigs.k8s.io/controller-runtime/pkg/reconcile"
 )
@@ -26,20 +27,27 @@ import (
 //
 // It refuses a raw source that is not an informer's, unless the group has [SourcesInEveryReplica].
 func (g *Group) Complete(mgr manager.Manager, b *builder.Builder, primary client.Object, reconciler reconcile.Reconciler) error {
+	_, err := g.Build(mgr, b, primary, reconciler)
+	return err
+}
+
+// Build is [Group.Complete] for a program that adds watches to the controller later. Their sources are checked like the builder's.
+// A later watch of a sharded kind that looks for owners has the replica cache that kind whole, since it may match every owner.
+func (g *Group) Build(mgr manager.Manager, b *builder.Builder, primary client.Object, reconciler reconcile.Reconciler) (controller.Controller, error) {
 	k, err := g.checkComplete(mgr, primary, reconciler)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if err := g.checkRawSources(b); err != nil {
-		return err
+		return nil, err
 	}
 	source := g.newSource(primary)
 	if source.owns, err = mgr.GetCache().(*shardedCache).inspectOwns(b); err != nil {
-		return err
+		return nil, err
 	}
 	buildersManager, err := exposed[manager.Manager](b, "mgr")
 	if err != nil {
-		return err
+		return nil, err
 	}
 	// The program may have given the builder a wrapper of mgr.
 	target := *buildersManager
@@ -47,10 +55,10 @@ func (g *Group) Complete(mgr manager.Manager, b *builder.Builder, primary client
 	built, err := b.WatchesRawSource(source).Build(g.gate(k, reconciler))
 	*buildersManager = target
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if c, ok := built.(manager.LeaderElectionRunnable); ok && g.electsLeader && c.NeedLeaderElection() {
-		return fmt.Errorf("sharding: the controller of %T would run in the leader only; give it the option NeedLeaderElection: false", primary)
+		return nil, fmt.Errorf("sharding: the controller of %T would run in the leader only; give it the option NeedLeaderElection: false", primary)
 	}
 	g.mu.Lock()
 	k.gates++
@@ -62,7 +70,10 @@ func (g *Group) Complete(mgr manager.Manager, b *builder.Builder, primary client
 			g.logger.Info("a running manager takes no readiness check; make sure that the program adds group.Ready before the start")
 		}
 	})
-	return errors.Join(target.Add(built), mgr.Add(completed{source}))
+	if err := errors.Join(target.Add(built), mgr.Add(completed{source})); err != nil {
+		return nil, err
+	}
+	return checkedController{built, g}, nil
 }
 
 func (g *Group) checkComplete(mgr manager.Manager, primary client.Object, reconciler reconcile.Reconciler) (*kind, error) {

@@ -20,6 +20,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/reconcile"
 	"sigs.k8s.io/controller-runtime/pkg/source"
 
+	"weir.dev/controllers/internal/whole"
 	"weir.dev/controllers/sharding"
 )
 
@@ -138,11 +139,18 @@ func keysOf(key client.ObjectKey) [2]client.ObjectKey {
 }
 
 // cached returns the object from each informer of this member's part that has it.
-func (g *Group) cached(k *kind, key client.ObjectKey) (objects []metav1.Object) {
+func (g *Group) cached(k *kind, key client.ObjectKey) []metav1.Object {
+	return g.stored(k, key, whole.Informer.IsInPart)
+}
+
+func anyPart(whole.Informer, any) bool { return true }
+
+// stored returns the object from each informer that has it, if it is wanted there.
+func (g *Group) stored(k *kind, key client.ObjectKey, isWanted func(whole.Informer, any) bool) (objects []metav1.Object) {
 	for _, informer := range g.informers(k) {
 		for _, key := range keysOf(key) {
 			item, _, _ := informer.GetStore().GetByKey(toolscache.NamespacedNameAsObjectName(key).String())
-			if object, found := item.(metav1.Object); found {
+			if object, found := item.(metav1.Object); found && isWanted(informer.whole, item) {
 				objects = append(objects, object)
 				break
 			}
@@ -261,7 +269,8 @@ func (s *opened) Start(ctx context.Context, queue workqueue.TypedRateLimitingInt
 		s.group.fail(fmt.Errorf("sharding: the controller of %s has stopped; keep it running for as long as the manager", s.name))
 	})
 	s.enqueue(s.probe, 0)
-	return s.markStarted()
+	s.markStarted()
+	return nil
 }
 
 func (s *opened) enqueue(request reconcile.Request, priority int) {

@@ -49,27 +49,21 @@ func (g *gate) standIn(request reconcile.Request) client.Object {
 
 // reconcileUnknown calls the reconciler unless the name has an object, whose owner gets the same request.
 func (g *gate) reconcileUnknown(ctx context.Context, request reconcile.Request) (reconcile.Result, error) {
-	c := g.group.cache
-	if c.isInWhole(ctx, g.kind, request.NamespacedName) {
+	key := request.NamespacedName
+	// If a widened informer lags behind a deletion, the object's owner has a tombstone.
+	if len(g.group.stored(g.kind, key, anyPart)) > 0 {
 		return reconcile.Result{}, nil
-	} else if live, err := c.liveUID(ctx, g.kind, request.NamespacedName); live != "" || err != nil {
+	} else if delay := g.kind.elsewhere.untilNextGet(key); delay > 0 {
+		return reconcile.Result{RequeueAfter: delay}, nil
+	}
+	live, err := g.group.cache.liveUID(ctx, g.kind, key)
+	if err != nil {
 		return reconcile.Result{}, err
+	} else if live != "" {
+		g.kind.elsewhere.add(key)
+		return reconcile.Result{}, nil
 	}
 	return g.call(ctx, request)
-}
-
-// isInWhole saves a request if the replica caches the kind whole anyway. If that cache lags behind a deletion, the object's
-// owner has a tombstone.
-func (c *shardedCache) isInWhole(ctx context.Context, k *kind, key client.ObjectKey) bool {
-	return slices.ContainsFunc(c.group.informers(k), func(part *partInformer) bool {
-		informer := c.whole.informer(part.form)
-		whole := c.whole.holding(part.form)
-		if informer == nil || whole == nil || !informer.HasSynced() {
-			return false
-		}
-		found, err := c.blank(part.form)
-		return err == nil && whole.Get(ctx, key, found, client.UnsafeDisableDeepCopy) == nil
-	})
 }
 
 // scoped removes the namespace from the key of a cluster-scoped object.

@@ -3,8 +3,8 @@
 //
 // A program declares its sharded kinds in [New], passes [Group.Options] to the manager, and builds each sharded
 // controller with [Group.Complete]. If it leaves a step out, it fails at start with an error that names the step. All other
-// controllers of the manager, and reads through its client, still see every object. An informer that the program takes from
-// the cache itself holds this member's part. Its handlers see a slot that moves as additions or deletions, which
+// controllers of the manager, and reads through its client, still see every object. The handlers that the program adds to an
+// informer itself see this member's part. To them a slot that moves shows as additions or deletions, which
 // [sharding.Moved] tells from real ones. The predicates and handlers of a controller get no such deletions.
 package shardmanager
 
@@ -32,6 +32,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/manager"
 
 	"weir.dev/controllers/internal/election"
+	"weir.dev/controllers/internal/whole"
 	"weir.dev/controllers/sharding"
 )
 
@@ -92,6 +93,7 @@ type kind struct {
 	// isReferenced is set when a sharded controller watches the kind other than by For or Owns.
 	isReferenced atomic.Bool
 	tombstones   *tombstones
+	elsewhere    *elsewhere
 }
 
 // Option configures [New].
@@ -105,7 +107,7 @@ func Primary(object client.Object) Option {
 // Owned declares a kind whose objects are cached with their controlling owner. Leave a kind undeclared, and so cached
 // whole, if the controller needs its orphans or reaches it as a grandchild.
 //
-// Once a reconcile lists the kind, the replica also caches it whole. [OnlyChildren] avoids that.
+// Once a reconcile lists the kind, the replica caches it whole. [OnlyChildren] avoids that.
 func Owned(object client.Object) Option {
 	return func(g *Group) { g.declared = append(g.declared, declaration{object: object, key: sharding.Owned}) }
 }
@@ -224,7 +226,10 @@ func (g *Group) resolveKinds(scheme *runtime.Scheme) error {
 		if err != nil {
 			return fmt.Errorf("sharding: unknown kind (%w); add it to the manager's Scheme", err)
 		}
-		k := &kind{key: d.key, gvk: gvk, hasOnlyChildren: d.hasOnlyChildren, tombstones: newTombstones(clock.RealClock{})}
+		k := &kind{
+			key: d.key, gvk: gvk, hasOnlyChildren: d.hasOnlyChildren,
+			tombstones: newTombstones(clock.RealClock{}), elsewhere: newElsewhere(clock.RealClock{}),
+		}
 		if known := kinds[gvk.GroupKind()]; known != nil {
 			if known.key != d.key {
 				return declaredBothWays(gvk.GroupKind().String())
@@ -249,9 +254,9 @@ func (g *Group) kindOf(object runtime.Object) *kind {
 
 type newInformerFunc = func(toolscache.ListerWatcher, runtime.Object, time.Duration, toolscache.Indexers) toolscache.SharedIndexInformer
 
-func (g *Group) newInformer(whole newInformerFunc) newInformerFunc {
-	if whole == nil {
-		whole = toolscache.NewSharedIndexInformer
+func (g *Group) newInformer(undeclared newInformerFunc) newInformerFunc {
+	if undeclared == nil {
+		undeclared = toolscache.NewSharedIndexInformer
 	}
 	return func(lw toolscache.ListerWatcher, example runtime.Object, resync time.Duration, indexers toolscache.Indexers) toolscache.SharedIndexInformer {
 		g.mu.RLock()
@@ -259,11 +264,12 @@ func (g *Group) newInformer(whole newInformerFunc) newInformerFunc {
 		k := g.kinds[gvk.GroupKind()]
 		g.mu.RUnlock()
 		if k == nil {
-			return whole(g.withDenialLimit(lw, gvk.GroupKind()), example, resync, indexers)
+			return undeclared(g.withDenialLimit(lw, gvk.GroupKind()), example, resync, indexers)
 		}
 		informer := &partInformer{form: newForm(gvk, example), logger: g.logger, server: toolscache.ToListerWatcherWithContext(lw)}
 		recorded := &toolscache.ListWatch{ListWithContextFunc: informer.list, WatchFuncWithContext: informer.server.WatchWithContext}
 		informer.SharedIndexInformer = g.member.NewInformer(k.key, recorded, example, resync, indexers)
+		informer.whole = informer.SharedIndexInformer.(whole.Informer)
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		k.informers = append(g.running(k), informer)

@@ -16,7 +16,6 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/klog/v2/ktesting"
 	"sigs.k8s.io/controller-runtime/pkg/builder"
-	"sigs.k8s.io/controller-runtime/pkg/cache"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/controller"
 	"sigs.k8s.io/controller-runtime/pkg/event"
@@ -241,7 +240,7 @@ func TestOrdinaryControllerCachesOnlyItsPart(t *testing.T) {
 		t.Error("the server answered for a cached object")
 	}
 	r.must(r.manager.GetClient().Get(t.Context(), key("theirs"), &corev1.Pod{}))
-	if c := r.manager.GetCache().(*shardedCache); c.whole.cache != nil {
+	if r.isCachedWhole("Pod") || r.isCachedWhole("Secret") {
 		t.Error("a kind is cached whole")
 	}
 	r.forbid("get pods")
@@ -361,33 +360,9 @@ func TestReconcileListsAllOfAKindThatIsOwnedAndReferenced(t *testing.T) {
 			return
 		}
 		expectEqual(t, "Secrets", r.listed(ctx, &corev1.SecretList{}), "ours theirs")
-		expectEqual(t, "one Secret", r.listed(ctx, &corev1.SecretList{}, client.Limit(1)), "ours")
-
-		// The whole cache lags behind a take-over: it lacks one child, and still has another.
-		c := r.manager.GetCache().(*shardedCache)
-		var stale corev1.Secret
-		if err := c.Get(ctx, key("ours"), &stale); err != nil {
-			t.Error(err)
-		}
-		stale.Name = "deleted"
-		var list corev1.SecretList
-		err := c.listWithChildren(ctx, fixedCache{secrets: []corev1.Secret{stale}}, admissionOf(ctx).object, &list, nil)
-		if err != nil || len(list.Items) != 1 || list.Items[0].Name != "ours" {
-			t.Errorf("the children are %v (%v)", list.Items, err)
-		}
 	}))
 	r.start()
 	r.awaitSeen("", "ours")
-}
-
-type fixedCache struct {
-	cache.Cache
-	secrets []corev1.Secret
-}
-
-func (c fixedCache) List(_ context.Context, out client.ObjectList, _ ...client.ListOption) error {
-	out.(*corev1.SecretList).Items = c.secrets
-	return nil
 }
 
 func TestOwnerThatIsNotTheControllerHearsOfItsChild(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 
 // reportOtherOwner returns a handler that logs the first child with a primary owner that is not its controller. This is
 // no reason to leave: whoever may edit a child could then stop the group.
-func (c *shardedCache) reportOtherOwner(f form) toolscache.ResourceEventHandler {
+func (c *shardedCache) reportOtherOwner(k *kind, f form) toolscache.ResourceEventHandler {
 	var once sync.Once
 	check := func(item any) {
 		child, hasMetadata := item.(metav1.Object)
@@ -20,7 +20,7 @@ func (c *shardedCache) reportOtherOwner(f form) toolscache.ResourceEventHandler 
 			return
 		}
 		for _, owner := range child.GetOwnerReferences() {
-			if c.group.isOtherOwner(owner) && c.whole.holding(f) == nil {
+			if c.group.isOtherOwner(owner) && !c.group.isWhole(k, f) {
 				once.Do(func() {
 					c.group.logger.Error(nil, "an owner that is not the controller may miss its child; "+
 						"build the controller with group.Complete, or declare the kind with Owned in place of OnlyChildren",

@@ -21,10 +21,13 @@ import (
 	toolscache "k8s.io/client-go/tools/cache"
 	"k8s.io/klog/v2"
 	"sigs.k8s.io/controller-runtime/pkg/log"
+
+	"weir.dev/controllers/internal/whole"
 )
 
 type partInformer struct {
 	toolscache.SharedIndexInformer
+	whole     whole.Informer // the same informer
 	form      form
 	logger    klog.Logger
 	server    toolscache.ListerWatcherWithContext

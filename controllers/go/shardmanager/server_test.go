@@ -382,7 +382,8 @@ func (r *rig) neverJoined() {
 }
 
 func (r *rig) isCachedWhole(kind string) bool {
-	return r.manager.GetCache().(*shardedCache).whole.holding(form{gvk: corev1.SchemeGroupVersion.WithKind(kind)}) != nil
+	gvk := corev1.SchemeGroupVersion.WithKind(kind)
+	return r.group.isWhole(r.group.kinds[gvk.GroupKind()], form{gvk: gvk})
 }
 
 func isClosed(done <-chan struct{}) bool {

@@ -46,3 +46,18 @@ func TestDeclaredChannelReachesTheReconciler(t *testing.T) {
 	r.start()
 	r.awaitSeen("gone", name)
 }
+
+func TestBuildReturnsAControllerThatTakesLaterWatches(t *testing.T) {
+	r := twoPods(t, manager.Options{})
+	built, err := r.group.Build(r.manager, r.pods(), pod, r.recorder(""))
+	r.must(err)
+	r.start()
+	r.awaitSeen("", "ours")
+	expectRemedy(t, built.Watch(source.Channel(make(chan event.GenericEvent), byName)), "shardmanager.SourcesInEveryReplica()")
+
+	informer, err := r.manager.GetCache().GetInformer(t.Context(), &corev1.ConfigMap{})
+	r.must(err)
+	r.must(built.Watch(&source.Informer{Informer: informer, Handler: byName}))
+	r.put("ConfigMap", nameIn(ours), ours)
+	r.awaitSeen("", nameIn(ours))
+}

@@ -14,7 +14,6 @@ package shardmanager
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -28,6 +27,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/handler"
 	"sigs.k8s.io/controller-runtime/pkg/reconcile"
 
+	"weir.dev/controllers/internal/whole"
 	"weir.dev/controllers/sharding"
 )
 
@@ -89,7 +89,7 @@ func (s *opened) enqueueObjects(ctx context.Context, slots sharding.Slots) error
 	return nil
 }
 
-// objects returns this member's part of a kind.
+// objects returns the cached objects of a kind, which include this member's part.
 func (g *Group) objects(k *kind) (objects []metav1.Object) {
 	for _, informer := range g.informers(k) {
 		for _, item := range informer.GetStore().List() {
@@ -114,7 +114,7 @@ func (s *opened) rank(h controllerHandler) int {
 	return 2
 }
 
-// repeatList gives a copy of the handler the objects of each informer that the handler has its events from.
+// repeatList gives a copy of the handler the objects of its informer.
 func (s *opened) repeatList(ctx context.Context, h controllerHandler, slots sharding.Slots, filter *takeOverQueue) error {
 	events, err := h.feeding(filter)
 	if err != nil {
@@ -127,25 +127,19 @@ func (s *opened) repeatList(ctx context.Context, h controllerHandler, slots shar
 			events.OnAdd(item, true)
 		}
 	}
-	informers := []cache.Informer{h.informer.Informer}
-	if whole := h.informer.cache.whole.informer(h.informer.form); whole != nil && !isFor {
-		informers = append(informers, whole)
+	if filter.isDone() {
+		return nil
 	}
-	for _, informer := range informers {
-		if !filter.isDone() {
-			err = errors.Join(err, eachObject(ctx, informer, add))
-		}
-	}
-	return err
+	return eachObject(ctx, h.informer.Informer, add)
 }
 
 // eachObject uses a handler, because an informer over several namespaces has no store.
 func eachObject(ctx context.Context, informer cache.Informer, visit func(any)) error {
-	added, err := informer.AddEventHandler(toolscache.ResourceEventHandlerDetailedFuncs{AddFunc: func(item any, isInInitialList bool) {
+	added, err := informer.AddEventHandler(whole.ForAll(toolscache.ResourceEventHandlerDetailedFuncs{AddFunc: func(item any, isInInitialList bool) {
 		if isInInitialList {
 			visit(item)
 		}
-	}})
+	}}))
 	if informer.IsStopped() {
 		// The program has removed the informer, and with it the watch.
 		return nil
@@ -159,8 +153,7 @@ func eachObject(ctx context.Context, informer cache.Informer, visit func(any)) e
 	return informer.RemoveEventHandler(added)
 }
 
-// serialHandler keeps an informer's promise to call a handler for one event at a time, although take-overs and the whole cache
-// call it too.
+// serialHandler keeps an informer's promise to call a handler for one event at a time, although take-overs call it too.
 type serialHandler struct {
 	next toolscache.ResourceEventHandler
 	mu   *sync.Mutex

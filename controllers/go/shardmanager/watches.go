@@ -13,6 +13,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/cache"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
+	"weir.dev/controllers/internal/whole"
 	"weir.dev/controllers/sharding"
 )
 
@@ -84,13 +85,13 @@ func (i routedInformer) AddEventHandlerWithOptions(events toolscache.ResourceEve
 	events = serialHandler{events, h.mu}
 	// A controller starts its sources all at once, so its queue may not be known yet. The group reports a missing source.
 	_ = i.cache.group.awaitSources(context.Background())
-	s := i.cache.group.bind(unboundHandler{h, func(late *opened) (err error) {
+	s := i.cache.group.bind(unboundHandler{h, func(late *opened) {
+		// The handler of a declared kind has been added as that of an unsharded controller, and so gets every event.
 		if i.kind == nil {
 			i.cache.group.need(i.form.gvk.GroupKind())
-		} else {
-			_, err = i.addSharded(late, h, events, options)
+		} else if !late.staysInSlot(h, i.form) {
+			i.kind.isReferenced.Store(true)
 		}
-		return err
 	}})
 	if i.kind == nil {
 		if s != nil {
@@ -101,31 +102,15 @@ func (i routedInformer) AddEventHandlerWithOptions(events toolscache.ResourceEve
 		}
 		return i.Informer.AddEventHandlerWithOptions(events, options)
 	}
-
-	var inWhole registration
-	addToWhole := func(events toolscache.ResourceEventHandler) error {
-		return i.cache.whole.prepare(i.form, func(_ cache.Cache, whole cache.Informer) (err error) {
-			inWhole, err = whole.AddEventHandlerWithOptions(events, options)
-			return err
-		})
-	}
 	if s == nil {
-		if _, err := i.cache.useWhole(context.Background(), i.form, "a controller that is not sharded watches it"); err != nil {
-			return nil, err
-		}
-		err := addToWhole(events)
-		return inWhole, err
+		i.cache.group.widen(i.kind, i.form, "a controller that is not sharded watches it")
+		return i.Informer.AddEventHandlerWithOptions(whole.ForAll(withoutMoves{tombstoneHandler{events, i.cache, i.kind}}), options)
 	}
-	inPart, err := i.addSharded(s, h, events, options)
-	if err != nil {
-		return nil, err
-	}
-	// A reconcile may read either cache, and must run again when the slower one has changed.
-	return inPart, addToWhole(ownObjects{events, s, h})
+	return i.addSharded(s, h, events, options)
 }
 
-// ownObjects stands between an informer of all objects and the handler of a For or an Owns, and drops the events that concern
-// other members. Their requests would each cost a get, and a deleted object would be cleaned up in two members.
+// ownObjects stands between the informer of an undeclared kind and the handler of an Owns, and drops the events that concern
+// other members. Their requests would cost gets, and a deleted object would be cleaned up in two members.
 type ownObjects struct {
 	next    toolscache.ResourceEventHandler
 	source  *opened
@@ -150,47 +135,59 @@ func (h ownObjects) OnDelete(item any) {
 	}
 }
 
-// isNeeded is true for every event of any other handler.
 func (h ownObjects) isNeeded(item any) bool {
-	s := h.source
+	child := objectOf(item)
+	if child == nil || !h.source.isPlainOwns(h.handler) {
+		return true
+	}
+	owner := metav1.GetControllerOfNoCopy(child)
+	if owner == nil {
+		return false
+	}
+	g := h.source.group
+	return g.isOpen(owner.UID) || len(g.cached(h.source.kind, client.ObjectKey{Namespace: child.GetNamespace(), Name: owner.Name})) > 0
+}
+
+// needsBeyondPart is true if a handler needs the events of an object in another member's slot. For never does. A plain Owns
+// does if this member has an object with the owner's name, which is the owner's successor.
+func (s *opened) needsBeyondPart(h controllerHandler, item any) bool {
 	o := objectOf(item)
 	switch {
-	case o == nil:
-		return true
-	case s.isFor(h.handler):
-		return s.group.isOpen(o.GetUID())
-	case !s.isPlainOwns(h.handler):
+	case o == nil || s.isFor(h):
+		return false
+	case !s.isPlainOwns(h):
 		return true
 	}
 	owner := metav1.GetControllerOfNoCopy(o)
 	if owner == nil {
 		return false
 	}
-	// The cached object may be the owner's successor.
-	return s.group.isOpen(owner.UID) || len(s.group.cached(s.kind, client.ObjectKey{Namespace: o.GetNamespace(), Name: owner.Name})) > 0
+	named := s.group.cached(s.kind, client.ObjectKey{Namespace: o.GetNamespace(), Name: owner.Name})
+	return slices.ContainsFunc(named, func(cached metav1.Object) bool { return cached.GetUID() != owner.UID })
 }
 
-// addSharded adds the handler of a sharded controller to this member's part, and starts the whole cache if it needs more.
+// addSharded adds the handler of a sharded controller, and widens the informer if it needs more than this member's part.
 func (i routedInformer) addSharded(s *opened, h controllerHandler, events toolscache.ResourceEventHandler, options toolscache.HandlerOptions) (registration, error) {
-	var err error
 	if !s.staysInSlot(h, i.form) {
 		i.kind.isReferenced.Store(true)
-		_, err = i.cache.useWhole(context.Background(), i.form, "a sharded controller watches it other than by For or Owns")
+		i.cache.group.widen(i.kind, i.form, "a sharded controller watches it other than by For or Owns")
 	} else if i.kind.key == sharding.Owned && s.owns == nil {
-		err = i.coverOtherOwners()
+		if err := i.coverOtherOwners(); err != nil {
+			return nil, err
+		}
 	}
-	if err != nil {
-		return nil, err
-	}
-	return i.Informer.AddEventHandlerWithOptions(s.forController(h, tombstoneHandler{events, i.cache, i.kind}), options)
+	return i.Informer.AddEventHandlerWithOptions(whole.Handler{
+		ResourceEventHandler: s.forController(h, tombstoneHandler{events, i.cache, i.kind}),
+		Wants:                func(item any) bool { return s.needsBeyondPart(h, item) },
+	}, options)
 }
 
 // coverOtherOwners is for an Owns that Complete has not seen, and that may match every owner.
 func (i routedInformer) coverOtherOwners() (err error) {
 	if i.kind.hasOnlyChildren {
-		_, err = i.Informer.AddEventHandler(i.cache.reportOtherOwner(i.form))
+		_, err = i.Informer.AddEventHandler(i.cache.reportOtherOwner(i.kind, i.form))
 	} else {
-		_, err = i.cache.useWhole(context.Background(), i.form, "a controller that Complete has not built owns it; "+declareOnlyChildren)
+		i.cache.group.widen(i.kind, i.form, "a controller that Complete has not built owns it; "+declareOnlyChildren)
 	}
 	return err
 }
@@ -202,7 +199,7 @@ func (s *opened) staysInSlot(h controllerHandler, f form) bool {
 	} else if isLikeOwns := h.enqueuesOwner(); !isLikeOwns || s.owns == nil {
 		return isLikeOwns
 	}
-	// It does not matter which handler is one too many: all of them get the events of the whole cache.
+	// It does not matter which handler is one too many: all of them get the events of all objects.
 	s.handlersMu.Lock()
 	defer s.handlersMu.Unlock()
 	s.owns[f]--
@@ -222,7 +219,7 @@ func (s *opened) isPlainOwns(h controllerHandler) bool {
 // source with another.
 type unboundHandler struct {
 	controllerHandler
-	onLateBind func(*opened) error
+	onLateBind func(*opened)
 }
 
 // bind returns the source of the handler's controller, or nil if none has started.
@@ -239,18 +236,15 @@ func (g *Group) bind(h unboundHandler) *opened {
 }
 
 // markStarted also binds the handlers that the controller has added before.
-func (s *opened) markStarted() error {
+func (s *opened) markStarted() {
 	s.group.bindMu.Lock()
 	defer s.group.bindMu.Unlock()
 	close(s.started)
 	for _, h := range s.group.unbound {
 		if s.bind(h.controllerHandler) {
-			if err := h.onLateBind(s); err != nil {
-				return err
-			}
+			h.onLateBind(s)
 		}
 	}
-	return nil
 }
 
 // bind records the handler, and returns true, if it belongs to the source's controller.

@@ -1,0 +1,26 @@
+// Package whole lets package shardmanager widen a sharded informer to all objects of its kind.
+package whole
+
+import "k8s.io/client-go/tools/cache"
+
+// Informer is implemented by the informers of package sharding.
+type Informer interface {
+	// Widen makes the store hold all objects from now on, and reports whether this was the first call.
+	Widen() bool
+	// Widened is closed once the store holds all objects, or the informer has stopped.
+	Widened() <-chan struct{}
+	// IsInPart reports whether an item of the store lies in the member's slots.
+	IsInPart(item any) bool
+}
+
+// Handler also gets the events of some objects outside the member's part. Any other handler sees only the part, as if the
+// informer had not been widened.
+type Handler struct {
+	cache.ResourceEventHandler
+	Wants func(item any) bool
+}
+
+// ForAll returns a handler that gets every event.
+func ForAll(events cache.ResourceEventHandler) Handler {
+	return Handler{events, func(any) bool { return true }}
+}
