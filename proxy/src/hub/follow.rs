@@ -123,6 +123,10 @@ impl HubFollower {
         self.lease.is_shared()
     }
 
+    pub(crate) fn has_shard_selector(&self) -> bool {
+        self.lease.interest().shard.is_some()
+    }
+
     /// Whether [`Self::advance`] would find neither an event nor the end of the watch.
     pub(crate) fn is_up_to_date(&mut self) -> bool {
         let cursor = self.cursor;

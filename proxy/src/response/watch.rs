@@ -95,7 +95,7 @@ pub(crate) fn watch(
     if let Some(cache) = cache {
         stream.coding = Coding::Gzip;
         let segments = || Box::new(SharedSegments::new(cache, Framing::InitialEvents, Vec::new()));
-        stream.segments = stream.plan.frames.is_shareable().then(segments);
+        stream.segments = (stream.plan.initial.is_some() && stream.plan.frames.is_shareable()).then(segments);
     }
     stream.charge = stream.plan.initial.as_ref().and_then(|_| guard.start_byte_charge()).map(Box::new);
     stream.set_guard(guard);
@@ -209,7 +209,8 @@ impl WatchStream {
         if !frames.is_shareable() {
             return if follower.is_up_to_date() { FromHub::Nothing } else { FromHub::Unknown };
         }
-        let may_compress = coding == Coding::Gzip && follower.shares_hub();
+        // A shard's watch is alone at its hub. Together such watches compress each event once, like one shared hub.
+        let may_compress = coding == Coding::Gzip && (follower.shares_hub() || follower.has_shard_selector());
         follower.read_hub(coding, |events| match frames.events(events) {
             run if may_compress && run.len() >= MIN_COMPRESSED_RUN => Arc::new([block::compressed(&run)]),
             run => apply_coding(run, coding).parts().collect(),

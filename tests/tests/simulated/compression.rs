@@ -50,3 +50,33 @@ async fn decoded_lists_equal_plain_ones_across_writes_evictions_and_restores() {
     }
     assert!(compressed >= 18, "only {compressed} lists were large enough");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_with_a_shard_selector_is_compressed_and_one_behind_a_prefix_is_not() {
+    const HALF: &str =
+        "shardSelector=shardRange(object.metadata.uid,%270x0000000000000000%27,%270x8000000000000000%27)";
+    let world = World::start(146).await;
+    let compressing = world.client.with_header("accept-encoding", "gzip");
+    for has_initial_events in [true, false] {
+        world.wait_for_sync(&world.collection("pods")).await;
+        let from = if has_initial_events { "0".to_owned() } else { world.head().to_string() };
+        let path = format!("/api/v1/pods?watch=1&timeoutSeconds=5&resourceVersion={from}");
+        let sharded = format!("{path}&{HALF}");
+        let compressed = compressing.open(&sharded).await;
+        world.churn(100);
+        let compressed = compressed.buffer().await.assert_mirrored();
+        assert_eq!(header(&compressed.headers, "content-encoding"), "gzip");
+        let mut decoded = Vec::new();
+        GzDecoder::new(&*compressed.body).read_to_end(&mut decoded).unwrap();
+        assert!(compressed.body.len() < decoded.len() / 2, "{} of {}", compressed.body.len(), decoded.len());
+        if !has_initial_events {
+            assert!(decoded == world.client.get(&sharded).await.assert_mirrored().body, "the events differ");
+        }
+        for path in [path.clone(), format!("/shards/pods/0-of-2{path}")] {
+            assert_eq!(
+                header(&compressing.get(&path).await.assert_mirrored().headers, "content-encoding"),
+                ""
+            );
+        }
+    }
+}

@@ -18,6 +18,7 @@ use crate::freshness::ProofFallback;
 use crate::freshness::scope::ReadScope;
 use crate::freshness::upstream_list::UpstreamListSource;
 use crate::handler::RequestContext;
+use crate::handler::sharded::has_prefix;
 use crate::handler::verdict::Verdict;
 use crate::handler::watch::{WatchOutcome, WatchRequest};
 use crate::mirror::proofs::PROOF_TIMEOUT;
@@ -90,8 +91,10 @@ impl MirrorRead<'_> {
                     self.count_unscanned_scope(scope).await;
                 }
                 plan.frames.set_clock(self.proxy.passthrough.clock());
-                let cache =
-                    self.gzip_segments().filter(|_| options.streams_list() && plan.is_streamed_list());
+                // A program behind a prefix knows nothing of weir, so it gets the apiserver's coding.
+                let has_shard_selector = scope.interest.shard.is_some() && !has_prefix(parts);
+                let is_streamed_list = options.streams_list() && plan.is_streamed_list();
+                let cache = self.gzip_segments().filter(|_| is_streamed_list || has_shard_selector);
                 is_compressed = cache.is_some();
                 (watch::watch(*plan, guard, cache, &parts.extensions), proof)
             }
