@@ -7,6 +7,7 @@ pub(crate) mod certs;
 pub(crate) mod completion;
 pub(crate) mod dev;
 pub(crate) mod doctor;
+pub(crate) mod group;
 pub(crate) mod proxy;
 pub(crate) mod rbac;
 pub(crate) mod route;

@@ -67,6 +67,8 @@ enum Command {
     Advise(commands::advise::AdviseArguments),
     /// Route the pods of manifests to weir, as its webhook would.
     Route(commands::route::RouteArguments),
+    /// Show the members of a sharded controller's group, and which of them owns an object.
+    Group(commands::group::GroupArguments),
     /// Run a shard node, which holds one shard of every mirror for `weir proxy`.
     Shard(Box<commands::shard::ShardArguments>),
     /// Run a proxy, which serves clients from shard nodes.
@@ -102,6 +104,7 @@ fn main() -> ExitCode {
             Command::Doctor(arguments) => Box::pin(commands::doctor::doctor(*arguments)).await,
             Command::Advise(arguments) => commands::advise::advise(arguments).await,
             Command::Route(arguments) => commands::route::route(arguments).await,
+            Command::Group(arguments) => Box::pin(commands::group::group(arguments)).await,
             Command::Shard(arguments) => commands::shard::shard(*arguments).await,
             Command::Proxy(arguments) => commands::proxy::proxy(*arguments).await,
             Command::Certs(arguments) => commands::certs::certs(&arguments),

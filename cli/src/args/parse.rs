@@ -107,6 +107,14 @@ pub(crate) fn path_or_empty() -> impl TypedValueParser<Value = PathBuf> {
     OsStringValueParser::new().map(PathBuf::from)
 }
 
+/// The name of an object. A path would lose these names, even escaped.
+pub(crate) fn object_name(text: &str) -> Result<String, &'static str> {
+    match text {
+        "" | "." | ".." => Err("expected the name of an object"),
+        name => Ok(name.to_owned()),
+    }
+}
+
 /// The name of a namespace, which is safe in a path.
 pub(crate) fn namespace(text: &str) -> Result<String, &'static str> {
     match weir_routing::install::is_label(text) {

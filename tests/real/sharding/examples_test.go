@@ -114,6 +114,7 @@ func TestExamplesShareTheSites(t *testing.T) {
 		}
 		return unless(len(list.Items) == count, "%d sites", len(list.Items))
 	})
+	assertWeirNamesTheOwners(t, g)
 	for _, m := range g.members {
 		if m.proxy.recorded().otherWrites == 0 {
 			t.Errorf("the %s example wrote nothing", m.language)
