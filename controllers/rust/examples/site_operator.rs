@@ -95,8 +95,8 @@ async fn main() -> anyhow::Result<()> {
 
     let member = weir_sharding::join(config, "site-operator").await?; // sharding
     let (store, changed_sites) = member.primary(sites, watcher::Config::default())?; // sharding
-    let (_, changed_pages) = member.owned(pages, watcher::Config::default())?; // sharding
-    let controller = Controller::for_stream(changed_sites, store).owns_stream(changed_pages); // sharding
+    let controller = Controller::for_stream(changed_sites, store); // sharding
+    let controller = controller.owns(pages, watcher::Config::default());
     member.run_controller(controller, reconcile, retry, Arc::new(client)).await?; // sharding
     Ok(())
 }

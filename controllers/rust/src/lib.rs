@@ -24,8 +24,7 @@
 //! let client = Client::try_from(config.clone())?;
 //! let member = weir_sharding::join(config, "my-operator").await?;
 //! let (maps, changed) = member.primary(Api::<ConfigMap>::all(client.clone()), watcher::Config::default())?;
-//! let (_secrets, children) = member.owned(Api::<Secret>::all(client), watcher::Config::default())?;
-//! let controller = Controller::for_stream(changed, maps).owns_stream(children);
+//! let controller = Controller::for_stream(changed, maps).owns(Api::<Secret>::all(client), watcher::Config::default());
 //! member.run_controller(controller, reconcile, retry, Arc::new(())).await?;
 //! # Ok(())
 //! # }

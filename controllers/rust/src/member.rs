@@ -187,8 +187,8 @@ impl Member {
 
     /// Declares a kind whose objects are cached with their controlling owner, or by their own uid without one.
     ///
-    /// Use an ordinary watcher for a kind whose orphans or grandchildren the controller needs, or whose objects have
-    /// several owners. Fails if the kind is also declared as primary.
+    /// It is for a reconciler that reads its children from the store. Otherwise `Controller::owns` needs less memory, and
+    /// also follows owners that are not controllers. Fails if the kind is also declared as primary.
     pub fn owned<K>(&self, api: Api<K>, config: watcher::Config) -> Result<(Store<K>, Triggers<K>), Error>
     where
         K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
