@@ -2,23 +2,23 @@
 //!
 //! 1. `export` reads a scrape of each apiserver, and `interval` adds up the differences of two scrapes.
 //! 2. `work` multiplies each count by a measured weight. `events` adds the reads of Events from etcd.
-//! 3. `setup` estimates which part of that work would move to weir, and what weir would add.
-//! 4. `forecast` turns those sums into shares.
+//! 3. `setup` tells which clients would move. `estimate` sums the work that mirrors could take over, and that weir adds.
+//! 4. `outcome` turns those sums into a range and a verdict, `next_step` names the clients, and `forecast` has it all.
 //!
-//! Only the ratios of the weights matter for a share, so the speed of the apiserver's machine cancels. Work
-//! that no metric counts, such as TLS handshakes, is thereby spread over the counted work.
+//! No figure is fitted to a run. Each comes from the metrics, from weir's rules, or from `make bench-weights`.
+//! `validation` compares the result with other benchmarks, and must stay a test: a miss is published, not tuned away.
 
 mod cluster;
 mod counts;
-mod event_costs;
+mod estimate;
 mod events;
 mod export;
 mod forecast;
 mod interval;
 mod lists;
 mod names;
-#[cfg(test)]
-mod recorded_runs;
+mod next_step;
+mod outcome;
 mod round;
 mod sample;
 mod scrape;
@@ -26,6 +26,8 @@ mod setup;
 #[cfg(test)]
 mod tests;
 mod text;
+#[cfg(test)]
+mod validation;
 mod weights;
 mod work;
 

@@ -1,5 +1,5 @@
 //! `weir advise`: forecasts from an apiserver's audit log which reads mirrors would serve, or from its
-//! [metrics] how much CPU time weir would save.
+//! [metrics] how much CPU time weir could save.
 
 use std::io::{IsTerminal, stderr, stdin};
 use std::path::{Path, PathBuf};

@@ -82,9 +82,22 @@ fn two_scrapes_make_a_forecast_even_if_one_has_100_mb() {
     let (code, report, log) = advise_from_scrapes("large", &scrape(1_000, 10, 0), &after);
     assert_eq!((code, log.as_str()), (Some(0), ""));
     let report: Value = serde_json::from_str(&report).unwrap();
-    assert!(report["saving"]["low"].as_f64().unwrap() > 0.5, "{report}");
+    assert!(report["saving"]["high"].as_f64().unwrap() > 0.9, "{report}");
     assert_eq!(report["nextStep"]["action"], "move kube-proxy");
     assert!(report["warnings"].to_string().contains("50 s is assumed"), "{report}");
+}
+
+#[test]
+fn an_idle_apiserver_is_forecast_a_loss_in_every_setup() {
+    let (code, report, log) = advise_from_scrapes("idle", &scrape(1_000, 10, 0), &scrape(1_000, 11, 0));
+    assert_eq!((code, log.as_str()), (Some(0), ""));
+    let report: Value = serde_json::from_str(&report).unwrap();
+    for setup in [&report, &report["kubeletsDirect"], &report["labelOnly"]] {
+        assert!(setup["saving"]["low"].as_f64().unwrap() < 0.0, "{report}");
+        assert!(setup["weirCores"].as_f64().unwrap() <= setup["weirCoresHigh"].as_f64().unwrap(), "{report}");
+        assert_eq!(setup["saving"]["high"], 0.0);
+        assert_eq!([&setup["verdict"], &setup["costsMore"]], [&json!("doesNotPay"), &json!(true)]);
+    }
 }
 
 #[test]

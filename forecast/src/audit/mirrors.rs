@@ -1,6 +1,8 @@
 //! Replays lists and watches through weir's rule for [`RecentDemand`], to find the resources that get a mirror.
 //!
-//! A log is a short part of a cluster's life. So a mirror that the replay starts is taken to run during the whole log.
+//! A log is a short part of a cluster's life. So a mirror that the replay starts is taken to run during the whole log,
+//! to fit into memory, and to prove its freshness in time. For Events, the replay lacks the cost of loading and the
+//! number of open watches, so weir may start a mirror that the replay lacks, or the reverse.
 
 use std::collections::HashSet;
 

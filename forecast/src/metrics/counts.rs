@@ -19,7 +19,7 @@ pub(super) enum Counter {
     /// Listed objects. From 1.37 on, the second counter includes the first.
     ListedFromCache,
     ListedFromStorage,
-    /// Objects that lists have read, before their selectors.
+    /// Objects that lists have read from etcd, before their selectors.
     Scanned,
     /// Changes that the apiserver has got from etcd. Without a watch cache, each watch gets its own.
     Decoded,

@@ -1,94 +1,110 @@
-//! The apiserver's work for reads of Events, and the part of it that a mirror would save.
+//! The apiserver's work for reads of Events from etcd, and the part of it that a mirror could take over.
 //!
-//! Events have no watch cache. So a list reads its whole namespace from etcd, and a watch does the same and then
-//! decodes each new Event of the namespace for itself. This work comes on top of the requests and deliveries that
-//! every resource has. Those are taken to pay for weir's probes, and do not count as saved.
+//! By default, Events have no watch cache. So a list reads its whole namespace from etcd, and a watch does the same and
+//! then decodes each new Event of the namespace for itself. This work comes on top of the requests and deliveries that
+//! every resource has. Only the apiserver's CPU time counts, although etcd is relieved too.
+//!
+//! If the apiserver has a watch cache for Events, that has taken most of the gain, and no read of them counts as saved.
 
-use weir_core::interest::MAX_COMPARED_EVENTS;
-use weir_reads::rules::{MAX_DIRECT_OBJECTS, SUSTAINED_READS, comparison_interval, next_event_wait};
+use weir_reads::rules::{MAX_DIRECT_OBJECTS, SUSTAINED_READS, next_event_wait};
 
 use super::counts::Counter;
-use super::event_costs as costs;
 use super::interval::Interval;
 use super::names::EVENTS;
+use super::weights::ApiserverWeights;
 
-/// The counts of Events over the interval.
+/// The reads of Events over the interval.
 pub(super) struct EventReads {
     seconds: f64,
-    lists: f64,
-    opened_watches: f64,
+    is_cached: bool,
+    /// The lists, and the starts of watches.
+    scans: [Scans; 2],
     open_watches: f64,
-    scanned_by_lists: f64,
-    scanned_by_watches: f64,
-    decoded_by_watches: f64,
+    decoding_time: f64,
     pub(super) writes: f64,
 }
 
+/// Reads of which each scans a namespace.
+struct Scans {
+    requests: f64,
+    /// The mean number of Events that a request scans.
+    events: f64,
+    /// The time for one Event.
+    weight: f64,
+}
+
+impl Scans {
+    fn time(&self) -> f64 {
+        self.requests * self.events * self.weight
+    }
+
+    /// The reads of a small namespace are direct reads.
+    fn movable_time(&self) -> f64 {
+        if self.events > MAX_DIRECT_OBJECTS as f64 { self.time() } else { 0.0 }
+    }
+
+    /// The time of the reads that are of a large namespace, whatever the mean hides, and whose proof a new Event gives
+    /// for free. Any other read may need a comparison, which costs as much as the read unless pollers share it.
+    /// Metrics do not show which reads are consistent, so all are taken to be. Events are taken to come at random times.
+    fn certain_time(&self, writes_per_second: f64) -> f64 {
+        let in_large_namespaces = self.requests * (self.events - MAX_DIRECT_OBJECTS as f64).max(0.0);
+        let quiet_share = (-writes_per_second * next_event_wait(self.events as usize).as_secs_f64()).exp();
+        (1.0 - quiet_share) * in_large_namespaces * self.weight
+    }
+}
+
 impl EventReads {
-    pub(super) fn new(interval: &Interval) -> Self {
+    pub(super) fn new(interval: &Interval, weights: &ApiserverWeights) -> Self {
         let count = |counter| interval.counts.get(EVENTS, counter);
         let stored = |resource| interval.open.get(resource, Counter::Objects);
-        // No metric counts the Events that the start of a watch reads, so its namespace is taken to be average.
-        let in_namespace = stored(EVENTS) / stored("namespaces").max(1.0);
+        let uncached = |counter| if interval.caches_events { 0.0 } else { count(counter) };
+        let lists = Scans {
+            requests: count(Counter::Lists),
+            events: count(Counter::Scanned) / count(Counter::Lists).max(1.0),
+            weight: weights.scanned_by_list,
+        };
+        let watches = Scans {
+            requests: uncached(Counter::Watches),
+            // No metric counts the Events that the start of a watch reads, or tells the watches that resume and read
+            // none. So each is taken to read an average namespace.
+            events: stored(EVENTS) / stored("namespaces").max(1.0),
+            weight: weights.scanned_by_watch,
+        };
         Self {
             seconds: interval.seconds,
-            lists: count(Counter::Lists),
-            opened_watches: count(Counter::Watches),
+            is_cached: interval.caches_events,
+            scans: [lists, watches],
             open_watches: interval.open.get(EVENTS, Counter::Watches),
-            scanned_by_lists: count(Counter::Scanned),
-            scanned_by_watches: count(Counter::Watches) * in_namespace,
-            decoded_by_watches: count(Counter::Decoded),
+            decoding_time: uncached(Counter::Decoded) * weights.decoded_by_watch,
             writes: count(Counter::Writes),
         }
     }
 
     /// The lists, and the watches that were opened.
     pub(super) fn requests(&self) -> f64 {
-        self.lists + self.opened_watches
+        self.scans.iter().map(|scans| scans.requests).sum()
     }
 
-    /// Whether the reads would start the mirror, or would have done so when the open watches began.
-    pub(super) fn is_sustained(&self) -> bool {
+    /// Whether the reads would start a mirror that spares etcd, or would have done so when the open watches began.
+    pub(super) fn starts_mirror(&self) -> bool {
         let periods = self.seconds / SUSTAINED_READS.period.as_secs_f64();
-        (self.requests() / periods.max(1.0)).max(self.open_watches) >= SUSTAINED_READS.count as f64
+        let large_reads: f64 =
+            self.scans.iter().filter(|scans| scans.movable_time() > 0.0).map(|scans| scans.requests).sum();
+        !self.is_cached
+            && (large_reads / periods.max(1.0)).max(self.open_watches) >= SUSTAINED_READS.count as f64
     }
 
     pub(super) fn time(&self) -> f64 {
-        self.list_time() + self.watch_time()
+        self.scans.iter().map(Scans::time).sum::<f64>() + self.decoding_time
     }
 
-    /// The time that mirrors in so many processes save. It can be negative, since each watches all Events.
-    pub(super) fn saved_time(&self, processes: f64) -> f64 {
-        self.list_time() * (1.0 - self.left_of_lists()) + self.watch_time() * (1.0 - costs::LEFT_OF_WATCH)
-            - processes * self.writes * costs::DECODED_BY_WATCH
+    pub(super) fn movable_time(&self) -> f64 {
+        self.scans.iter().map(Scans::movable_time).sum::<f64>() + self.decoding_time
     }
 
-    fn list_time(&self) -> f64 {
-        self.scanned_by_lists * costs::SCANNED_BY_LIST
-    }
-
-    fn watch_time(&self) -> f64 {
-        self.scanned_by_watches * costs::SCANNED_BY_WATCH + self.decoded_by_watches * costs::DECODED_BY_WATCH
-    }
-
-    /// Metrics do not show which lists are consistent, so all are taken to be. Events are taken to be written at
-    /// random times.
-    fn left_of_lists(&self) -> f64 {
-        let lists = self.lists.max(1.0);
-        let in_namespace = self.scanned_by_lists / lists;
-        // The lists of a small namespace are direct reads.
-        if in_namespace <= MAX_DIRECT_OBJECTS as f64 {
-            return 1.0;
-        }
-        let events = in_namespace as usize;
-        let comparisons = self.seconds / comparison_interval(events).as_secs_f64();
-        let left_if_quiet = match in_namespace > MAX_COMPARED_EVENTS as f64 {
-            true => 1.0,
-            false => {
-                (costs::QUIET_LISTS_PER_COMPARISON * comparisons / lists).clamp(costs::LEFT_OF_LIST, 1.0)
-            }
-        };
-        let quiet_share = (-self.writes / self.seconds * next_event_wait(events).as_secs_f64()).exp();
-        quiet_share * left_if_quiet + (1.0 - quiet_share) * costs::LEFT_OF_LIST
+    /// The part of the movable time that depends on who reads.
+    pub(super) fn uncertain_time(&self) -> f64 {
+        let writes_per_second = self.writes / self.seconds;
+        self.scans.iter().map(|scans| scans.movable_time() - scans.certain_time(writes_per_second)).sum()
     }
 }

@@ -9,6 +9,8 @@ use super::scrape::Scrape;
 
 /// If the apiservers have fewer kubelets than this share of the nodes, there probably are more apiservers.
 const LEAST_SHARE_OF_NODES: f64 = 0.8;
+/// The controller manager and the scheduler.
+const CONTROLLERS: f64 = 2.0;
 /// A clock that has advanced less is taken to be stuck. The bound keeps all rates finite.
 const MIN_SECONDS: f64 = 0.001;
 
@@ -46,6 +48,8 @@ pub(super) struct Interval {
     pub(super) scraped_bytes: u64,
     pub(super) counts: Counts,
     pub(super) counts_consistent_lists: bool,
+    /// Whether any of the apiservers has a watch cache for Events.
+    pub(super) caches_events: bool,
     /// The watches that are open at the end, and the objects that exist then.
     pub(super) open: Counts,
     /// The counts since their start, of the apiservers that compress streaming lists.
@@ -122,6 +126,15 @@ impl Interval {
         (self.open.get(RUNTIME_CLASSES, Counter::Watches) - self.apiservers as f64).max(0.0)
     }
 
+    pub(super) fn nodes(&self) -> f64 {
+        self.kubelets().max(self.open.get("nodes", Counter::Objects))
+    }
+
+    /// The watches of one resource that always stay direct: those of the controllers, and each apiserver's own.
+    pub(super) fn control_plane(&self) -> f64 {
+        CONTROLLERS + self.apiservers as f64
+    }
+
     fn sum(pairs: &[Pair<'_>], assumed: Duration) -> Self {
         let seconds_of = |pair: &Pair<'_>| pair.seconds().unwrap_or(assumed.as_secs_f64());
         let mut sum = Self {
@@ -130,6 +143,7 @@ impl Interval {
             has_own_clock: pairs.iter().all(|pair| pair.seconds().is_some()),
             minor_release: pairs.iter().filter_map(|pair| pair.after.minor_release).max(),
             counts_consistent_lists: pairs.iter().all(|pair| pair.after.counts_consistent_lists),
+            caches_events: pairs.iter().any(|pair| pair.after.caches_events),
             ..Self::default()
         };
         for pair @ Pair { before, after } in pairs {

@@ -12,6 +12,7 @@ use super::sample::Sample;
 
 /// The name of Events of both API groups, which are one collection in etcd.
 pub(super) const EVENTS: &str = "events";
+pub(super) const SLICES: &str = "endpointslices.discovery.k8s.io";
 /// Each kubelet and each apiserver watches this resource, and hardly another client does.
 pub(super) const RUNTIME_CLASSES: &str = "runtimeclasses.node.k8s.io";
 /// Kubernetes' limits for a plural and a group, and the dot between them.
@@ -26,6 +27,12 @@ static BUILT_IN_BY_PLURAL: LazyLock<BTreeMap<String, GroupResource>> = LazyLock:
     }
     resources
 });
+
+/// Whether a resource is in an API group without built-in resources.
+pub(super) fn is_custom(name: &str) -> bool {
+    let Some((_, group)) = name.split_once('.') else { return false };
+    !BUILT_IN_BY_PLURAL.values().any(|resource| &*resource.group == group)
+}
 
 /// The name in a sample's labels, without characters that could control a terminal. A kind keeps its capital letter.
 pub(super) fn resource_of(sample: &Sample<'_>) -> String {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::counts::{Counter, Counts};
+use super::names::{self, resource_of};
 use super::sample::Sample;
 
 /// The apiserver computes its start from the machine's boot time in whole seconds, which moves when the clock steps.
@@ -17,6 +18,7 @@ const EVENT_BYTES: &str = "apiserver_watch_events_sizes_sum";
 const INITIAL_EVENTS: &str = "apiserver_init_events_total";
 /// The counter of dispatched events would include etcd's progress notifications, of which each change can cause one.
 const CHANGES: &str = "apiserver_watch_cache_events_received_total";
+const FETCHED: &str = "apiserver_storage_list_fetched_objects_total";
 /// This histogram takes an observation in every nanosecond. A scrape has no other clock.
 const NANOSECONDS: &str = "apiserver_flowcontrol_priority_level_seat_utilization_count";
 
@@ -45,6 +47,7 @@ pub struct Scrape {
     pub(super) compresses_streaming_lists: bool,
     /// Without that metric, every list may have been consistent.
     pub(super) counts_consistent_lists: bool,
+    pub(super) caches_events: bool,
     /// The size of the samples: without compression, in UTF-8 and with LF.
     pub(super) bytes: u64,
     pub(super) counts: Counts,
@@ -92,7 +95,7 @@ impl Scrape {
         if self.shares_process {
             warnings.push(
                 "The apiserver shares its process with other components, as in k3s. Their CPU time counts as the \
-                 apiserver's, so the saving and weir's cores are too high."
+                 apiserver's, so the high ends of the saving and of weir's cores are too high."
                     .to_owned(),
             );
         }
@@ -100,6 +103,7 @@ impl Scrape {
     }
 
     pub(super) fn add(&mut self, sample: &Sample<'_>) {
+        self.caches_events |= is_of_watch_cache(sample) && resource_of(sample) == names::EVENTS;
         match sample.name {
             CPU => {
                 self.cpu_seconds = sample.value;
@@ -135,6 +139,7 @@ impl Scrape {
             "apiserver_storage_list_total" if sample.label("storage") == "watchcache" => {
                 self.counts.add(Counter::StorageListsFromCache, sample);
             }
+            FETCHED if sample.label("storage") == "watchcache" => {}
             // Some releases have both.
             "apiserver_storage_objects" | "apiserver_resource_objects" => {
                 self.open.raise(Counter::Objects, sample);
@@ -149,6 +154,17 @@ impl Scrape {
     }
 }
 
+/// Whether only a resource with a watch cache has the sample's series.
+fn is_of_watch_cache(sample: &Sample<'_>) -> bool {
+    match sample.name {
+        CHANGES | "apiserver_watch_cache_initializations_total" | "apiserver_cache_list_total" => {
+            sample.value > 0.0
+        }
+        FETCHED => sample.label("storage") == "watchcache",
+        _ => false,
+    }
+}
+
 fn plain_counter(metric: &str) -> Option<Counter> {
     match metric {
         EVENTS => Some(Counter::Events),
@@ -159,7 +175,7 @@ fn plain_counter(metric: &str) -> Option<Counter> {
         "apiserver_cache_list_total" => Some(Counter::CacheLists),
         "apiserver_cache_list_returned_objects_total" => Some(Counter::ListedFromCache),
         "apiserver_storage_list_returned_objects_total" => Some(Counter::ListedFromStorage),
-        "apiserver_storage_list_fetched_objects_total" => Some(Counter::Scanned),
+        FETCHED => Some(Counter::Scanned),
         "apiserver_storage_events_received_total" => Some(Counter::Decoded),
         _ => None,
     }

@@ -9,15 +9,16 @@ use flate2::write::GzEncoder;
 use serde_json::json;
 
 use super::counts::Counter;
+use super::estimate::{CHECK_SECONDS, RECHECK_SECONDS};
 use super::events::EventReads;
 use super::export::{self, ScrapeError};
-use super::forecast::{Forecast, Range, Verdict};
+use super::forecast::Forecast;
 use super::interval::{Interval, IntervalError};
 use super::lists::{DividedLists, Lists};
+use super::outcome::{Outcome, Verdict, thousandths};
 use super::scrape::Scrape;
-use super::setup::CHECK_SECONDS;
+use super::text;
 use super::weights::Weights;
-use super::{event_costs, text};
 use crate::saved_text::windows_forms;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -56,10 +57,11 @@ fn round_weights() -> Weights {
             "initialEvent": {"each": 20, "perKib": 0}, "skippedObject": 1, "listedObject": 10, "watch": 1_000,
             "list": 500, "get": 500, "leaseWrite": 1_000, "eventWrite": 1_000, "podWrite": 4_000,
             "otherWrite": 2_000, "token": 1_000, "review": 500,
+            "scannedByList": 10, "scannedByWatch": 20, "decodedByWatch": 50,
         },
         "weir": {
             "idleSecond": 1_000, "idleRequests": 1, "delivery": {"each": 20, "perKib": 0}, "initialEvent": 1,
-            "watch": 100, "passedRequest": 100,
+            "watch": 100, "passedRequest": 100, "change": 50, "connection": 1_000,
         },
     });
     Weights { minor_release: 37, ..serde_json::from_value(weights).unwrap() }
@@ -67,8 +69,21 @@ fn round_weights() -> Weights {
 
 /// The forecast for 25 s in which the samples grow from zero.
 fn forecast(cpu_seconds: u32, samples: &str) -> Forecast {
-    let before = scrape(&page(1_000, 100, 10, ""));
-    let after = scrape(&page(1_000, 125, 10 + cpu_seconds, samples));
+    forecast_with("", cpu_seconds, samples)
+}
+
+fn ends(outcome: &Outcome) -> [f64; 2] {
+    [outcome.saving.low, outcome.saving.high]
+}
+
+fn open_watches(resource: &str, count: u32) -> String {
+    format!("apiserver_longrunning_requests{{resource=\"{resource}\",verb=\"WATCH\"}} {count}\n")
+}
+
+/// Like [`forecast`], but both scrapes have the samples in `standing`.
+fn forecast_with(standing: &str, cpu_seconds: u32, samples: &str) -> Forecast {
+    let before = scrape(&page(1_000, 100, 10, standing));
+    let after = scrape(&page(1_000, 125, 10 + cpu_seconds, &format!("{standing}{samples}")));
     Forecast::new(&Interval::between(&before, &after, MINUTE).unwrap(), &round_weights())
 }
 
@@ -77,32 +92,91 @@ fn share_of(forecast: &Forecast, work: &str) -> f64 {
 }
 
 #[test]
-fn many_deliveries_of_slices_move_the_load_and_point_to_kube_proxy() {
+fn many_deliveries_of_slices_point_to_kube_proxy() {
     let forecast = forecast(10, SLICES);
-    // Deliveries take 5.15 s, writes 2 s and idling 0.25 s. weir saves 98,000 deliveries, and sends 50
-    // requests.
+    // Deliveries take 5.15 s, writes 2 s and idling 0.25 s. Mirrors could send 100,000 deliveries. weir adds 2,000, and
+    // 50 requests.
     assert_eq!(share_of(&forecast, "deliveries"), 0.696);
     assert_eq!(share_of(&forecast, "writes"), 0.27);
-    let expected = Range::around((4.9 - 0.025) / 7.4);
     let json = serde_json::to_value(&forecast).unwrap();
-    assert_eq!(json["saving"], json!({"low": expected.low, "high": expected.high}));
-    // 100,000 deliveries, 2,000 changes, 1,000 passed requests and two processes take 2.25 s, on a machine that
-    // is 10 / 7.4 as slow. The low end of the saving is 0.204 cores, and so lies between the two ends.
-    assert_eq!([&json["weirCores"], &json["weirCoresHigh"]], [0.122, 0.243]);
-    assert_eq!([&json["verdict"], &json["kubeletsDirect"]["verdict"]], ["movesLoad"; 2]);
+    assert_eq!(json["saving"], json!({"low": thousandths(4.875 / 10.0), "high": thousandths(5.0 / 7.4)}));
+    // 100,000 deliveries, 2,000 changes, 1,000 passed requests and two processes take 2.25 s, or 10 / 7.4 as long.
+    assert_eq!([&json["weirCores"], &json["weirCoresHigh"]], [0.09, 0.122]);
+    assert_eq!([&json["verdict"], &json["kubeletsDirect"]["verdict"]], ["pays"; 2]);
+    assert_eq!(json["costsMore"], false);
     assert!(forecast.warnings.is_empty(), "{:?}", forecast.warnings);
     let text = text::render(&forecast);
+    assert!(text.lines().nth(1).unwrap().starts_with("weir could save at most 68% "), "{text}");
     assert!(text.contains("deliveries of endpointslices"), "{text}");
     assert!(text.contains("move kube-proxy; see docs/guides/kube-proxy.md"), "{text}");
 }
 
 #[test]
-fn a_slower_machine_has_the_same_shares_and_needs_more_cores() {
-    let fast = forecast(10, SLICES);
+fn unexplained_cpu_time_lowers_the_low_end_of_the_saving_and_raises_the_high_end_of_weirs_cores() {
+    let fast = forecast(4, SLICES).all_moved;
+    assert_eq!(ends(&fast), [4.875 / 7.4, 5.0 / 7.4].map(thousandths));
+    assert_eq!([fast.weir_cores, fast.weir_cores_high], [0.049, 0.09]);
     let slow = forecast(40, SLICES);
-    assert_eq!(fast.all_moved.saving.low, slow.all_moved.saving.low);
-    assert!(slow.all_moved.weir_cores > 3.9 * fast.all_moved.weir_cores);
+    assert_eq!(ends(&slow.all_moved), [4.875 / 40.0, 5.0 / 7.4].map(thousandths));
+    assert_eq!([slow.all_moved.weir_cores, slow.all_moved.weir_cores_high], [0.09, 0.486]);
+    assert_eq!(slow.all_moved.verdict, Verdict::MovesLoad);
     assert!(slow.warnings[0].contains("5.4 times"), "{:?}", slow.warnings);
+}
+
+#[test]
+fn the_label_alone_moves_no_kube_proxy_and_needs_no_forwarder() {
+    let nodes = open_watches("runtimeclasses", 101);
+    let of_kube_proxies = forecast_with(&(open_watches("endpointslices", 100) + &nodes), 7, SLICES);
+    assert_eq!(of_kube_proxies.kubelets_direct.verdict, Verdict::Pays);
+    assert_eq!(of_kube_proxies.label_only.saving.high, 0.0);
+    assert_eq!(of_kube_proxies.label_only.weir_cores_high, 0.003, "three idle processes");
+    let text = text::render(&of_kube_proxies);
+    assert!(text.contains("if kube-proxy and the node agents use it"), "{text}");
+
+    let with_agents = forecast_with(&(open_watches("endpointslices", 200) + &nodes), 7, SLICES);
+    assert_eq!(
+        serde_json::to_value(with_agents).unwrap()["labelOnly"]["saving"]["high"],
+        thousandths(2.5 / 7.4)
+    );
+}
+
+/// 100,000 deliveries of each of two resources in a group, and 150,000 of pods.
+fn watched_custom_resources(group: &str, watches: u32, nodes: u32) -> Forecast {
+    let mut standing = format!("apiserver_storage_objects{{resource=\"nodes\"}} {nodes}\n");
+    let mut samples = "apiserver_watch_events_total{resource=\"pods\"} 150000\n".to_owned();
+    for (plural, events) in [("identities", 100_000), ("policies", 100_001)] {
+        standing += &open_watches(&format!("{plural}.{group}"), watches);
+        samples += &format!("apiserver_watch_events_total{{resource=\"{plural}.{group}\"}} {events}\n");
+    }
+    forecast_with(&standing, 18, &samples)
+}
+
+#[test]
+fn node_agents_are_recognized_by_their_watches_of_custom_resources() {
+    for (watches, nodes) in [(10, 10), (32, 1_000)] {
+        let step = watched_custom_resources("a.test", watches, nodes).next_step;
+        assert_eq!(step.action, "move the node agents that read policies.a.test");
+        assert_eq!(step.guide, "docs/guides/node-agents.md");
+    }
+    for (group, watches, nodes) in
+        [("a.test", 9, 10), ("a.test", 31, 1_000), ("a.test", 3, 1), ("apps", 100, 100)]
+    {
+        let action = watched_custom_resources(group, watches, nodes).next_step.action;
+        assert_eq!(action, "route the workloads that read pods", "{group}, {watches} of {nodes}");
+    }
+}
+
+#[test]
+fn the_label_moves_node_agents_but_no_network_plugin() {
+    let high = |group| watched_custom_resources(group, 100, 100).label_only.saving.high;
+    assert_eq!([high("a.test"), high("cilium.io")], [17.5 / 17.75, 7.5 / 17.75].map(thousandths));
+}
+
+#[test]
+fn open_watches_cost_reviews_unless_weir_authorizes_locally() {
+    let forecast = forecast_with(&open_watches("namespaces", 1_203), 1, "");
+    // In 25 s, 100 watches are reviewed, which takes 0.05 s of 0.25 s. Each process sends 25 requests.
+    assert_eq!([forecast.all_moved.saving.low, forecast.label_only.saving.low], [-0.1, -0.35]);
 }
 
 #[test]
@@ -124,24 +198,35 @@ fn deliveries_cost_more_while_watches_are_compressed_streaming_lists() {
 }
 
 #[test]
-fn a_restart_within_the_interval_has_its_direct_reads() {
-    let open = r#"apiserver_longrunning_requests{resource="configmaps",scope="resource",verb="WATCH"} 1000
-"#;
-    let restarted = r#"apiserver_request_total{resource="configmaps",scope="namespace",verb="WATCH"} 1000
-apiserver_watch_list_duration_seconds_count{resource="configmaps"} 1000
-"#;
-    let before = scrape(&page(1_000, 100, 10, open));
-    let after = scrape(&page(1_000, 125, 20, &format!("{open}{restarted}")));
-    let forecast = Forecast::new(&Interval::between(&before, &after, MINUTE).unwrap(), &round_weights());
-    // The watches take 1 s, and their direct reads would take 0.5 s. All of them are those of kubelets.
-    assert_eq!(forecast.all_moved.saving.high, Range::around((0.5 - 0.025) / 1.25).high);
-    assert_eq!(forecast.kubelets_direct.saving.high, Range::around(0.0).high);
+fn a_streaming_list_needs_a_probe_or_a_direct_read_of_its_objects() {
+    let restarted = |objects: u32| {
+        let samples = format!(
+            "apiserver_request_total{{resource=\"configmaps\",scope=\"namespace\",verb=\"WATCH\"}} 1000\n\
+             apiserver_watch_list_duration_seconds_count{{resource=\"configmaps\"}} 1000\n\
+             apiserver_init_events_total{{resource=\"configmaps\"}} {objects}000\n\
+             apiserver_watch_events_total{{resource=\"configmaps\"}} {}000\n",
+            objects + 1
+        );
+        let open = "apiserver_longrunning_requests{resource=\"configmaps\",scope=\"resource\",verb=\"WATCH\"} 1000\n";
+        forecast_with(open, 1, &samples)
+    };
+    // The watches take 1 s, and their objects 4 s. weir's requests take 0.525 s, and the direct reads' objects 2 s.
+    assert_eq!(ends(&restarted(200).all_moved), [2.475 / 5.25, 5.0 / 5.25].map(thousandths));
+    assert_eq!(ends(&restarted(201).all_moved), [4.495 / 5.27, 5.02 / 5.27].map(thousandths));
+    assert_eq!(restarted(201).kubelets_direct.saving.high, 0.0, "all are those of kubelets");
 }
 
 #[test]
 fn the_interval_of_health_checks_is_the_forwarders() {
     let config = include_str!("../../../deploy/chart/files/haproxy.cfg");
     assert!(config.contains(&format!(" check inter {CHECK_SECONDS}s ")));
+}
+
+#[test]
+fn the_interval_of_rechecks_is_the_flags_default() {
+    let flags = include_str!("../../../docs/reference/flags.md");
+    let row = flags.lines().find(|line| line.starts_with("| `--recheck-interval ")).unwrap();
+    assert!(row.contains(&format!("[default: {}m]", RECHECK_SECONDS / 60.0)), "{row}");
 }
 
 /// Lists of one pod's Events among 10,000, and new Events.
@@ -160,25 +245,47 @@ fn polled_events_pay_without_the_kubelets_and_point_to_the_job_runners() {
     assert_eq!([forecast.all_moved.verdict, forecast.kubelets_direct.verdict], [Verdict::Pays; 2]);
     let text = text::render(&forecast);
     assert!(text.contains("read events; see docs/guides/job-runners.md"), "{text}");
+    assert!(forecast.next_step.action.contains("--watch-cache-sizes=events#100"), "{text}");
     assert!(text.contains("who reads Events") && text.contains("AUDIT_LOG"), "{text}");
 }
 
 #[test]
-fn lists_of_events_are_saved_only_if_they_start_a_mirror_and_share_proofs() {
-    let low = |lists, writes| forecast(13, &polled_events(lists, writes)).kubelets_direct.saving.low;
-    assert_eq!(low(9, 125), 0.0, "too few for a mirror");
-    assert_eq!(low(20, 0), 0.0, "each list needs a comparison of its own");
-    assert!(0.0 < low(150, 0) && low(150, 0) < low(150, 125));
+fn lists_of_events_are_saved_only_if_they_start_a_mirror_and_surely_only_while_events_are_written() {
+    let outcome = |lists, writes| forecast(10, &polled_events(lists, writes)).label_only;
+    assert_eq!(outcome(9, 125).saving.high, 0.0, "too few for a mirror");
+    let quiet = outcome(100, 0);
+    assert!(quiet.saving.low < 0.0 && quiet.saving.high > 0.9, "{quiet:?}");
+    assert_eq!((quiet.verdict, quiet.costs_more), (Verdict::CannotTell, false));
+    assert!(outcome(100, 25).saving.low < 0.5 && outcome(100, 125).saving.low > 0.8);
 }
 
 #[test]
-fn lists_of_a_namespace_with_few_events_are_not_saved() {
-    let low = |events: u32| {
-        let samples = polled_events(5_000, 125).replace("5000e4", &(5_000 * events).to_string());
-        forecast(13, &samples).kubelets_direct.saving.low
+fn lists_of_a_namespace_with_few_events_are_not_saved_but_the_apiservers_cache_is_named() {
+    let with_events = |events: u32| {
+        forecast(13, &polled_events(5_000, 125).replace("5000e4", &(5_000 * events).to_string()))
     };
-    assert_eq!(low(200), 0.0);
-    assert!(low(201) > 0.0);
+    let small = with_events(200);
+    assert_eq!((small.all_moved.saving.high, small.all_moved.verdict), (0.0, Verdict::DoesNotPay));
+    assert!(small.warnings.concat().contains("--watch-cache-sizes=events#100"), "{:?}", small.warnings);
+    let mixed = with_events(201).all_moved;
+    assert!(mixed.saving.low < 0.01 && mixed.saving.high > 0.7, "nearly all may be small: {mixed:?}");
+}
+
+#[test]
+fn events_in_the_watch_cache_are_neither_read_from_etcd_nor_saved() {
+    let labelled = polled_events(100, 125)
+        .replace("total{resource=\"events\"}", "total{resource=\"events\",storage=\"watchcache\"}");
+    let watched = r#"apiserver_watch_cache_events_received_total{resource="events"} 125
+apiserver_storage_events_received_total{resource="events"} 125
+apiserver_longrunning_requests{resource="events",verb="WATCH"} 200
+apiserver_storage_objects{resource="events"} 10000
+"#;
+    for samples in [labelled.as_str(), watched] {
+        let forecast = forecast(2, samples);
+        assert_eq!(share_of(&forecast, "reads of Events from etcd"), 0.0, "{samples}");
+        assert_eq!(forecast.all_moved.verdict, Verdict::DoesNotPay, "{samples}");
+        assert!(forecast.warnings.concat().contains("watch cache serves Events"), "{:?}", forecast.warnings);
+    }
 }
 
 #[test]
@@ -194,11 +301,12 @@ apiserver_storage_events_received_total{resource="events"} 80000
     let time = |samples: &str| {
         let before = scrape(&page(1_000, 100, 10, ""));
         let after = scrape(&page(1_000, 125, 20, samples));
-        EventReads::new(&Interval::between(&before, &after, MINUTE).unwrap()).time()
+        EventReads::new(&Interval::between(&before, &after, MINUTE).unwrap(), &round_weights().apiserver)
+            .time()
     };
-    assert_eq!(time(watches), 200.0 * 500.0 * event_costs::SCANNED_BY_WATCH);
-    assert_eq!(time(written), 80_000.0 * event_costs::DECODED_BY_WATCH);
-    let forecast = forecast(16, &format!("{watches}{written}"));
+    assert_eq!(time(watches), 200.0 * 500.0 * 20.0);
+    assert_eq!(time(written), 80_000.0 * 50.0);
+    let forecast = forecast(7, &format!("{watches}{written}"));
     assert_eq!(forecast.kubelets_direct.verdict, Verdict::Pays);
     assert_eq!(forecast.next_step.guide, "docs/guides/job-runners.md");
 }
@@ -240,7 +348,7 @@ fn only_the_lists_count_as_served_that_cannot_be_small_and_consistent() {
 fn polled_small_lists_get_no_verdict_but_a_pointer_to_the_audit_log() {
     let small = forecast(2, &listed_pods(500, 500, 75_000, 150));
     assert_eq!([small.all_moved.verdict, small.kubelets_direct.verdict], [Verdict::CannotTell; 2]);
-    assert_eq!((small.all_moved.saving.low, small.all_moved.saving.high), (0.0, 0.95));
+    assert_eq!(ends(&small.all_moved), [-0.02, 0.8]);
     let text = text::render(&small);
     assert!(
         text.contains("metrics cannot tell") && text.contains("Next step: run weir advise on an audit log"),
@@ -262,14 +370,26 @@ apiserver_request_total{resource="pods",verb="WATCH"} 5
 }
 
 #[test]
-fn heartbeats_do_not_pay() {
+fn heartbeats_cost_more_than_they_save() {
     let samples = r#"apiserver_request_total{resource="leases",verb="PUT"} 250
 apiserver_watch_events_total{resource="leases"} 5000
 "#;
     let forecast = forecast(1, samples);
-    assert_eq!((forecast.all_moved.saving.low, forecast.all_moved.saving.high), (0.0, 0.15));
+    assert_eq!(ends(&forecast.all_moved), [-0.033, 0.0]);
+    assert_eq!((forecast.all_moved.verdict, forecast.all_moved.costs_more), (Verdict::DoesNotPay, true));
     let text = text::render(&forecast);
-    assert!(text.contains("weir would not pay") && text.contains("A quiet minute says nothing"), "{text}");
+    assert!(text.contains("-3%") && text.contains("costs more than it saves"), "{text}");
+    assert!(
+        text.contains("would cost more CPU time") && text.contains("A quiet minute says nothing"),
+        "{text}"
+    );
+}
+
+#[test]
+fn the_checks_of_many_forwarders_can_outweigh_a_saving() {
+    let outcome = forecast_with(&open_watches("runtimeclasses", 1_001), 8, SLICES).all_moved;
+    // 2,000 forwarders send 3,333 checks, which take 3.33 s beside 2.25 s of other work.
+    assert_eq!((outcome.weir_cores, outcome.verdict, outcome.costs_more), (0.223, Verdict::MovesLoad, true));
 }
 
 #[test]
@@ -277,7 +397,7 @@ fn deliveries_to_the_control_plane_are_not_saved() {
     let samples = r#"apiserver_watch_events_total{resource="pods"} 300000
 apiserver_watch_cache_events_received_total{resource="pods"} 100000
 "#;
-    assert_eq!(forecast(20, samples).all_moved.saving.low, 0.0);
+    assert_eq!(forecast(20, samples).all_moved.saving.high, 0.0);
 }
 
 #[test]
@@ -296,24 +416,12 @@ apiserver_watch_list_duration_seconds_count{resource="services"} 100
 }
 
 #[test]
-fn direct_reads_replace_watches_of_one_object_only_within_their_budget() {
-    let labels = r#"{resource="configmaps",scope="resource",verb="WATCH"}"#;
-    let samples = format!(
-        "apiserver_longrunning_requests{labels} 20000\napiserver_watch_list_duration_seconds_count{labels} 20000\n"
-    );
-    let forecast = forecast(20, &samples);
-    // The watches take 20 s. Two processes send 5,000 direct reads, which take 2.5 s.
-    assert_eq!(forecast.all_moved.saving.low, Range::around((20.0 - 2.5 - 0.025) / 20.25).low);
-    assert_eq!(forecast.kubelets_direct.saving.low, 0.0);
-}
-
-#[test]
-fn a_range_contains_its_share_and_is_at_most_30_points_wide() {
-    for share in (0..=100).map(|percent| f64::from(percent) / 100.0) {
-        let Range { low, high } = Range::around(share);
-        assert!(0.0 <= low && low <= share && share <= high && high <= 1.0, "{share}");
-        assert!(high - low <= 0.300_001, "{share}");
-    }
+fn the_cost_of_reviews_does_not_point_to_the_kubelets() {
+    let forecast = forecast(5, &listed_pods(10_000, 0, 10_000, 1_000));
+    assert_eq!(forecast.all_moved.saving.high, forecast.kubelets_direct.saving.high);
+    assert_ne!(forecast.all_moved.verdict, Verdict::DoesNotPay, "{forecast:?}");
+    assert_eq!(forecast.kubelets_direct.verdict, Verdict::DoesNotPay);
+    assert_eq!(forecast.next_step.action, "route the workloads that read pods");
 }
 
 #[test]

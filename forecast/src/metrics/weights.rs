@@ -1,7 +1,7 @@
 //! The CPU time of each kind of work, in microseconds on one machine.
 //!
-//! `make bench-weights` measures the weights, and writes `weights.json`. tests/real/bench/README.md has the
-//! method.
+//! `make bench-weights` measures every weight, and writes `weights.json`. tests/real/bench/README.md has the
+//! method. Except for Events, they are those of built-in resources in protobuf. etcd's CPU time is in none.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +9,6 @@ use serde::Deserialize;
 
 /// The weights by minor release of Kubernetes.
 const MEASURED: &str = include_str!("weights.json");
-
-/// weir's time for a TLS handshake, which `make bench-weights` does not measure. It is an upper estimate:
-/// with it, the forecast of weir's cores in the idle rows of `make bench-cluster` is a third too high.
-pub(super) const WEIR_HANDSHAKE: f64 = 1_000.0;
 
 #[derive(Debug, Deserialize)]
 pub(super) struct Weights {
@@ -39,6 +35,12 @@ pub(super) struct ApiserverWeights {
     /// An object that the selectors of a streaming list reject.
     pub(super) skipped_object: f64,
     pub(super) listed_object: f64,
+    /// An Event that a list reads from etcd.
+    pub(super) scanned_by_list: f64,
+    /// An Event that the start of a watch reads from etcd.
+    pub(super) scanned_by_watch: f64,
+    /// A new Event that one watch takes from etcd and decodes.
+    pub(super) decoded_by_watch: f64,
     /// Opening a watch that stays open.
     pub(super) watch: f64,
     /// A list of one object.
@@ -65,13 +67,10 @@ pub(super) struct WeirWeights {
     pub(super) initial_event: f64,
     pub(super) watch: f64,
     pub(super) passed_request: f64,
-}
-
-impl WeirWeights {
-    /// Taking one change from a feed. A passed request is two messages, and this is one.
-    pub(super) fn change(&self) -> f64 {
-        self.passed_request / 2.0
-    }
+    /// Taking one change from a feed.
+    pub(super) change: f64,
+    /// A TLS handshake and a forwarder's health check.
+    pub(super) connection: f64,
 }
 
 /// The weight of an event, which grows with its size.

@@ -19,8 +19,6 @@ pub(super) struct Work<'a> {
     pub(super) initial_events: f64,
     skipped_objects: f64,
     pub(super) opened_watches: f64,
-    /// Streaming lists of one object.
-    pub(super) named_streaming_lists: f64,
     pub(super) streaming_lists: f64,
     pub(super) lists: DividedLists,
     pub(super) gets: f64,
@@ -45,8 +43,6 @@ impl<'a> Work<'a> {
             initial_events,
             skipped_objects: count(Counter::InitialEvents) - initial_events,
             opened_watches: count(Counter::Watches),
-            named_streaming_lists: count(Counter::StreamingLists)
-                * interval.open.share_of_watches(resource, Counter::NamedWatches),
             streaming_lists: count(Counter::StreamingLists),
             lists: DividedLists::new(resource, interval),
             gets: count(Counter::Gets),
