@@ -74,6 +74,11 @@ func (s *source) report(err error) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	// Only a widened informer sends requests without a slot. No object waits for it then, and the member must outlast an outage.
+	if m.state.owned.Len() == 0 {
+		p.failure = nil
+		return
+	}
 	if p.failure == nil {
 		p.failingSince = m.now()
 	}

@@ -62,6 +62,8 @@ func (m *Member) NewInformer(key Key, lw cache.ListerWatcher, example runtime.Ob
 	s.progress.try = s.try
 	s.widening, s.widen = context.WithCancel(context.Background())
 	s.widened, s.markWidened = context.WithCancel(context.Background())
+	s.stopping, s.markStopping = context.WithCancel(context.Background())
+	s.part.Store(new(allSlots))
 	s.onError = func(ctx context.Context, err error) {
 		klog.FromContext(ctx).Info("cannot list or watch a sharded kind; retrying", "kind", s.progress.kind, "err", err)
 	}
@@ -84,10 +86,12 @@ type informer struct {
 func (i *informer) Run(stop <-chan struct{}) { i.RunWithContext(wait.ContextForChannel(stop)) }
 
 func (i *informer) RunWithContext(ctx context.Context) {
+	// The stock informer returns only after its handlers, one of which may wait for all objects.
+	defer context.AfterFunc(ctx, i.source.markStopping)()
 	i.SharedIndexInformer.RunWithContext(ctx)
 	// The stock informer returns at once from a second call, and keeps running.
 	if m := i.source.member; i.IsStopped() {
-		i.source.markWidened()
+		i.source.markStopping()
 		m.changeCaches(func() { m.removeCache(i.source.progress) })
 	}
 }
@@ -111,11 +115,11 @@ type source struct {
 	// firstLists has the revision of each held slot's first list.
 	firstLists [slotCount]atomic.Pointer[string]
 
-	// widening ends when the informer is to hold all objects, and widened once its store does.
-	widening, widened  context.Context
-	widen, markWidened context.CancelFunc
-	isWidened          atomic.Bool
-	// part has the member's slots at the last list. It is nil until the informer is widened.
+	// widening ends when the informer is to hold all objects, widened once its store does, and stopping when it is to stop.
+	widening, widened, stopping      context.Context
+	widen, markWidened, markStopping context.CancelFunc
+	isWidened                        atomic.Bool
+	// part has the slots that the handlers see: all that are in the store, and the member's once the informer is widened.
 	part atomic.Pointer[Slots]
 	// views has the *view of each handler's registration.
 	views sync.Map
@@ -135,13 +139,14 @@ func (s *source) IsWatchListSemanticsUnSupported() bool { return true }
 func (s *source) initialList(ctx context.Context, _ metav1.ListOptions) (runtime.Object, error) {
 	s.turn <- struct{}{}
 	defer func() { <-s.turn }()
-	objects, err := s.list(ctx, s.target())
+	t := s.target()
+	s.movePart(t)
+	objects, err := s.list(ctx, t, func(o object) object { return o })
 	if err != nil {
 		s.report(err)
 		return nil, err
 	}
 	s.noteFirstLists()
-	s.movePart()
 	list := &internalversion.List{ListMeta: metav1.ListMeta{ResourceVersion: s.revision}}
 	s.delivered = make(map[string]delivery, len(objects))
 	for _, o := range objects {
@@ -157,8 +162,8 @@ func (s *source) target() target {
 	return t
 }
 
-// list returns the objects of the target's slots from a consistent list.
-func (s *source) list(ctx context.Context, t target) (objects []object, err error) {
+// list returns the objects of the target's slots from a consistent list. Of each it holds only what keep returns.
+func (s *source) list(ctx context.Context, t target, keep func(object) object) (objects []object, err error) {
 	s.listed = t
 	s.revision = ""
 	s.selector = ""
@@ -168,8 +173,8 @@ func (s *source) list(ctx context.Context, t target) (objects []object, err erro
 	if t.held().Len() == 0 {
 		return nil, nil
 	}
-	if objects, err = s.listPages(ctx); s.dropSelector(err) {
-		return s.listPages(ctx)
+	if objects, err = s.listPages(ctx, keep); s.dropSelector(err) {
+		return s.listPages(ctx, keep)
 	}
 	return objects, err
 }
@@ -177,7 +182,7 @@ func (s *source) list(ctx context.Context, t target) (objects []object, err erro
 const pageSize = 500
 
 // listPages filters page by page, so that a server that ignores the selector costs one page of memory.
-func (s *source) listPages(ctx context.Context) (objects []object, err error) {
+func (s *source) listPages(ctx context.Context, keep func(object) object) (objects []object, err error) {
 	options := metav1.ListOptions{Limit: pageSize, ShardSelector: s.selector}
 	// Any other value lets the server answer from a cache that lacks the last owner's writes.
 	options.ResourceVersion = ""
@@ -191,7 +196,7 @@ func (s *source) listPages(ctx context.Context) (objects []object, err error) {
 			if !hasMetadata {
 				return fmt.Errorf("the list has an item of type %T, which has no metadata", item)
 			} else if s.holds(o) {
-				objects = append(objects, o)
+				objects = append(objects, keep(o))
 			} else {
 				s.member.dropped.Add(1)
 			}

@@ -58,6 +58,8 @@ type claim struct {
 type target struct {
 	slots Slots
 	epoch uint64
+	// lastClaim is the last epoch that has brought a slot.
+	lastClaim uint64
 	// current is cancelled when the next epoch starts.
 	current context.Context
 	end     context.CancelFunc
@@ -67,6 +69,12 @@ type target struct {
 
 func (t target) isSame(other target) bool {
 	return t.epoch == other.epoch && t.isWhole == other.isWhole
+}
+
+// covers is true if a list for t will do for the later target. A widened informer lists for each slot that comes, since only a
+// list is sure to have the last owner's writes.
+func (t target) covers(later target) bool {
+	return t.isSame(later) || t.isWhole && t.epoch >= later.lastClaim
 }
 
 func (t target) held() Slots {
@@ -197,10 +205,13 @@ func (m *Member) own(slots Slots) {
 	s := &m.state
 	if slots != s.owned {
 		m.target.end()
-		m.target = newTarget(slots, m.target.epoch+1)
+		next := newTarget(slots, m.target.epoch+1)
+		next.lastClaim = m.target.lastClaim
 		for slot := range slots.minus(s.owned).all() {
-			m.claims[slot] = claim{epoch: m.target.epoch, at: m.now()}
+			m.claims[slot] = claim{epoch: next.epoch, at: m.now()}
+			next.lastClaim = next.epoch
 		}
+		m.target = next
 	}
 	s.owned = slots
 	s.draining = s.draining.intersect(slots)

@@ -7,6 +7,7 @@
 package sharding
 
 import (
+	"context"
 	"sync"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -23,21 +24,28 @@ func (i *informer) Widen() bool {
 	return isFirst
 }
 
-func (i *informer) Widened() <-chan struct{} { return i.source.widened.Done() }
+func (i *informer) IsWhole() bool { return i.source.widened.Err() != nil }
 
-func (i *informer) IsInPart(item any) bool { return i.source.isInPart(item) }
-
-func (s *source) isInPart(item any) bool {
-	part := s.part.Load()
-	o, hasMetadata := item.(metav1.Object)
-	return part == nil || !hasMetadata || part.Has(s.key.slot(o))
+func (i *informer) AwaitWhole(ctx context.Context) {
+	select {
+	case <-i.source.widened.Done():
+	case <-i.source.stopping.Done():
+	case <-ctx.Done():
+	}
 }
 
-// movePart must be called after each list, before its objects are delivered. It does not wait for the handlers, one of which may
-// wait for this list.
-func (s *source) movePart() {
-	if s.listed.isWhole {
-		s.part.Store(new(s.listed.slots))
+func (i *informer) IsInPart(item any) bool { return i.source.key.isIn(*i.source.part.Load(), item) }
+
+// isIn is also true for an item of which a transform has removed the metadata.
+func (k Key) isIn(slots Slots, item any) bool {
+	o, hasMetadata := item.(metav1.Object)
+	return !hasMetadata || slots.Has(k.slot(o))
+}
+
+// movePart needs no server, so a member that is cut off tells its handlers too. It does not wait for the handlers, one of which
+// may wait for the next list.
+func (s *source) movePart(t target) {
+	if t.isWhole && *s.part.Swap(&t.slots) != t.slots {
 		s.views.Range(func(_, v any) bool {
 			go v.(*view).followPart()
 			return true
@@ -79,7 +87,7 @@ func nameOf(item any) cache.ObjectName {
 func (v *view) OnAdd(item any, isInInitialList bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	isInPart := v.source.isInPart(item)
+	isInPart := v.source.key.isIn(*v.source.part.Load(), item)
 	v.objects[nameOf(item)] = viewed{item, isInPart}
 	if isInPart || v.wants(item) {
 		v.next.OnAdd(item, isInInitialList)
@@ -90,21 +98,20 @@ func (v *view) OnUpdate(old, item any) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	name := nameOf(item)
-	wasInPart := v.objects[name].isInPart
-	isInPart := v.source.isInPart(item)
+	part := *v.source.part.Load()
+	wasInPart := v.follow(name, part).isInPart
+	isInPart := v.source.key.isIn(part, item)
 	v.objects[name] = viewed{item, isInPart}
 	wasShown := wasInPart || v.wants(old)
 	isShown := isInPart || v.wants(item)
 	switch {
-	case isShown && wasShown, wasShown && !wasInPart:
-		v.next.OnUpdate(old, item)
-	case isShown:
-		v.next.OnAdd(item, false)
-	case wasShown && v.source.isInPart(old):
+	case wasInPart && !isShown:
 		// The child has got another owner, which looks as it does from a server that filters by slot.
 		v.next.OnDelete(old)
 	case wasShown:
-		v.next.OnDelete(markedCopy(old))
+		v.next.OnUpdate(old, item)
+	case isShown:
+		v.next.OnAdd(item, false)
 	}
 }
 
@@ -112,29 +119,39 @@ func (v *view) OnDelete(item any) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	name := nameOf(item)
-	last := v.objects[name]
+	last := v.follow(name, *v.source.part.Load())
 	delete(v.objects, name)
-	// The slot may have come, and even opened, before followPart has run.
-	if last.isInPart || v.source.isInPart(last.item) || v.wants(last.item) {
+	if last.isInPart || v.wants(last.item) {
 		v.next.OnDelete(item)
 	}
 }
 
-// followPart adds the objects of the slots that have come, and deletes those of the slots that have gone.
 func (v *view) followPart() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	for name, last := range v.objects {
-		isInPart := v.source.isInPart(last.item)
-		v.objects[name] = viewed{last.item, isInPart}
-		switch {
-		case isInPart == last.isInPart || v.wants(last.item):
-		case isInPart:
-			v.next.OnAdd(last.item, true)
-		default:
-			v.next.OnDelete(markedCopy(last.item))
-		}
+	part := *v.source.part.Load()
+	for name := range v.objects {
+		v.follow(name, part)
 	}
+}
+
+// follow adds an object whose slot has come, or deletes one whose slot has gone. Each event of the object begins with it, since
+// followPart may not have run yet.
+func (v *view) follow(name cache.ObjectName, part Slots) viewed {
+	last, isKnown := v.objects[name]
+	if !isKnown || v.source.key.isIn(part, last.item) == last.isInPart {
+		return last
+	}
+	last.isInPart = !last.isInPart
+	v.objects[name] = last
+	switch {
+	case v.wants(last.item):
+	case last.isInPart:
+		v.next.OnAdd(last.item, true)
+	default:
+		v.next.OnDelete(markedCopy(last.item))
+	}
+	return last
 }
 
 func markedCopy(item any) any {

@@ -102,17 +102,16 @@ func (f *feed) follow(ctx context.Context, t target) error {
 	if !t.isWhole {
 		defer context.AfterFunc(f.widening, cancel)()
 	}
-	// A widened informer lists after a move too, since only a list is sure to have the last owner's writes.
-	if !f.listed.isSame(t) || f.revision == "" {
+	f.movePart(t)
+	if !f.listed.covers(t) || f.revision == "" {
 		// While a list hangs, the slots that stay open miss every change.
 		listing, stop := context.WithTimeout(requests, f.member.state.times.syncLimit)
-		objects, err := f.list(listing, t)
+		objects, err := f.list(listing, t, f.stubIfDelivered)
 		stop()
 		if err != nil {
 			return err
 		}
 		f.noteFirstLists()
-		f.movePart()
 		f.sendDifference(ctx, objects)
 		f.confirm(ctx)
 	}
@@ -178,6 +177,14 @@ func (f *feed) forward(ctx context.Context, event watch.Event) error {
 		f.remove(ctx, key, false)
 	}
 	return nil
+}
+
+// stubIfDelivered keeps a list from holding a second copy of what is in the store.
+func (f *feed) stubIfDelivered(o object) object {
+	if key := keyOf(o); f.delivered[key].version == versionOf(o) {
+		return f.stub(key, versionOf(o)).(object) // it has the type of o
+	}
+	return o
 }
 
 // sendDifference turns what was delivered into the listed objects. Unchanged objects cause no event.

@@ -1,7 +1,8 @@
 // Keeps a handler from taking an object that has only left this member's part for deleted.
 //
 // An object leaves the part when its slot moves, which the informer knows. A child also leaves it when it gets another owner
-// or none. A server that filters by slot reports that like a deletion, so the library asks for the child.
+// or none. A server that filters by slot reports that like a deletion, so the library asks for the child, unless the
+// replica holds the kind whole.
 
 package shardmanager
 
@@ -97,17 +98,25 @@ func (h *deletionChecker) OnDelete(item any) {
 		return
 	}
 	key := client.ObjectKeyFromObject(last)
+	deliver := func(current client.Object) {
+		if current != nil && current.GetUID() == last.GetUID() {
+			h.onOwnerChange(last, current)
+		} else {
+			h.next.OnDelete(item)
+		}
+	}
+	if i := h.informer; i.cache.group.isWhole(i.kind, i.form) {
+		h.inOrder(item, func() { deliver(i.cache.group.fromWhole(i.kind, i.form, key)) })
+		return
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if _, isHeld := h.held[key]; !isHeld {
 		go h.deliverHeld(key)
 	}
 	h.held[key] = append(h.held[key], func() {
-		current, isKnown := h.informer.awaitLookUp(key)
-		if current != nil && current.GetUID() == last.GetUID() {
-			h.onOwnerChange(last, current)
-		} else if isKnown {
-			h.next.OnDelete(item)
+		if current, isKnown := h.informer.awaitLookUp(key); isKnown {
+			deliver(current)
 		}
 	})
 }

@@ -130,16 +130,18 @@ func (s *opened) repeatList(ctx context.Context, h controllerHandler, slots shar
 	if filter.isDone() {
 		return nil
 	}
-	return eachObject(ctx, h.informer.Informer, add)
+	return eachObject(ctx, h.informer.Informer, func(item any) bool { return s.needsBeyondPart(h, item) }, add)
 }
 
-// eachObject uses a handler, because an informer over several namespaces has no store.
-func eachObject(ctx context.Context, informer cache.Informer, visit func(any)) error {
-	added, err := informer.AddEventHandler(whole.ForAll(toolscache.ResourceEventHandlerDetailedFuncs{AddFunc: func(item any, isInInitialList bool) {
+// eachObject visits the part of a sharded kind, and the wanted objects beyond it. It uses a handler, because an informer over
+// several namespaces has no store.
+func eachObject(ctx context.Context, informer cache.Informer, wants func(any) bool, visit func(any)) error {
+	events := toolscache.ResourceEventHandlerDetailedFuncs{AddFunc: func(item any, isInInitialList bool) {
 		if isInInitialList {
 			visit(item)
 		}
-	}}))
+	}}
+	added, err := informer.AddEventHandler(whole.Handler{ResourceEventHandler: events, Wants: wants})
 	if informer.IsStopped() {
 		// The program has removed the informer, and with it the watch.
 		return nil

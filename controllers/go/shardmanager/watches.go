@@ -103,10 +103,17 @@ func (i routedInformer) AddEventHandlerWithOptions(events toolscache.ResourceEve
 		return i.Informer.AddEventHandlerWithOptions(events, options)
 	}
 	if s == nil {
-		i.cache.group.widen(i.kind, i.form, "a controller that is not sharded watches it")
+		if err := i.widenForHandler("a controller that is not sharded watches it"); err != nil {
+			return nil, err
+		}
 		return i.Informer.AddEventHandlerWithOptions(whole.ForAll(withoutMoves{tombstoneHandler{events, i.cache, i.kind}}), options)
 	}
 	return i.addSharded(s, h, events, options)
+}
+
+// widenForHandler waits for all objects. A controller starts its workers once its handlers have seen what was in the store.
+func (i routedInformer) widenForHandler(reason string) error {
+	return i.cache.group.widenAndWait(i.cache.group.stopping, i.kind, i.form, reason)
 }
 
 // ownObjects stands between the informer of an undeclared kind and the handler of an Owns, and drops the events that concern
@@ -170,7 +177,9 @@ func (s *opened) needsBeyondPart(h controllerHandler, item any) bool {
 func (i routedInformer) addSharded(s *opened, h controllerHandler, events toolscache.ResourceEventHandler, options toolscache.HandlerOptions) (registration, error) {
 	if !s.staysInSlot(h, i.form) {
 		i.kind.isReferenced.Store(true)
-		i.cache.group.widen(i.kind, i.form, "a sharded controller watches it other than by For or Owns")
+		if err := i.widenForHandler("a sharded controller watches it other than by For or Owns"); err != nil {
+			return nil, err
+		}
 	} else if i.kind.key == sharding.Owned && s.owns == nil {
 		if err := i.coverOtherOwners(); err != nil {
 			return nil, err

@@ -6,13 +6,19 @@
 package shardmanager
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	toolscache "k8s.io/client-go/tools/cache"
 	"sigs.k8s.io/controller-runtime/pkg/cache"
+	"sigs.k8s.io/controller-runtime/pkg/client"
 )
+
+var errInformerStopped = errors.New("the informer has stopped")
 
 // form identifies the informers of a cache for one kind, of which there is one for each namespace.
 type form struct {
@@ -20,8 +26,21 @@ type form struct {
 	isUnstructured, isMetadata bool
 }
 
+// informersOf includes those that have stopped with the cache, which webhooks read until the manager ends.
 func (g *Group) informersOf(k *kind, f form) []*partInformer {
-	return slices.DeleteFunc(g.informers(k), func(i *partInformer) bool { return i.form != f })
+	g.mu.RLock()
+	defer g.mu.RUnlock()
+	return slices.DeleteFunc(slices.Clone(k.informers), func(i *partInformer) bool { return i.form != f })
+}
+
+// RemoveInformer forgets the informers at once. They stop later, when the next reader may have started others that hold a part.
+func (c *shardedCache) RemoveInformer(ctx context.Context, o client.Object) error {
+	if k, f := c.formOf(o); k != nil {
+		c.group.mu.Lock()
+		k.informers = slices.DeleteFunc(k.informers, func(i *partInformer) bool { return i.form == f })
+		c.group.mu.Unlock()
+	}
+	return c.Cache.RemoveInformer(ctx, o)
 }
 
 // widen does not wait for the objects.
@@ -38,16 +57,17 @@ func (g *Group) widen(k *kind, f form, reason string) {
 // isWhole is true once the cache holds all objects of the form.
 func (g *Group) isWhole(k *kind, f form) bool {
 	informers := g.informersOf(k, f)
-	return len(informers) > 0 && !slices.ContainsFunc(informers, func(i *partInformer) bool { return !i.isWhole() })
+	return len(informers) > 0 && !slices.ContainsFunc(informers, func(i *partInformer) bool { return !i.whole.IsWhole() })
 }
 
-func (i *partInformer) isWhole() bool {
-	select {
-	case <-i.whole.Widened():
-		return true
-	default:
-		return false
+// fromWhole returns the object from the store of a form that is whole, or nil.
+func (g *Group) fromWhole(k *kind, f form, key client.ObjectKey) client.Object {
+	for _, informer := range g.informersOf(k, f) {
+		if item, found, _ := informer.GetStore().GetByKey(toolscache.NamespacedNameAsObjectName(key).String()); found {
+			return objectOf(item)
+		}
 	}
+	return nil
 }
 
 // awaitWhole returns once the cache holds all objects of the form.
@@ -64,13 +84,16 @@ func (c *shardedCache) awaitWhole(ctx context.Context, k *kind, f form, reason s
 	if _, err := c.Cache.GetInformer(ctx, example, cache.BlockUntilSynced(false)); err != nil {
 		return err
 	}
-	c.group.widen(k, f, reason)
-	for _, informer := range c.group.informersOf(k, f) {
-		select {
-		case <-informer.whole.Widened():
-		case <-ctx.Done():
-			return fmt.Errorf("sharding: waiting for all objects of %s: %w", f.gvk.Kind, context.Cause(ctx))
-		}
+	return c.group.widenAndWait(ctx, k, f, reason)
+}
+
+func (g *Group) widenAndWait(ctx context.Context, k *kind, f form, reason string) error {
+	g.widen(k, f, reason)
+	for _, informer := range g.informersOf(k, f) {
+		informer.whole.AwaitWhole(ctx)
+	}
+	if !g.isWhole(k, f) {
+		return fmt.Errorf("sharding: waiting for all objects of %s: %w", f.gvk.Kind, cmp.Or(context.Cause(ctx), errInformerStopped))
 	}
 	return nil
 }

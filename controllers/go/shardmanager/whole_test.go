@@ -13,9 +13,12 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	toolscache "k8s.io/client-go/tools/cache"
 	"sigs.k8s.io/controller-runtime/pkg/builder"
+	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/event"
+	"sigs.k8s.io/controller-runtime/pkg/handler"
 	"sigs.k8s.io/controller-runtime/pkg/manager"
 	"sigs.k8s.io/controller-runtime/pkg/predicate"
+	"sigs.k8s.io/controller-runtime/pkg/reconcile"
 
 	"weir.dev/controllers/sharding"
 )
@@ -80,5 +83,100 @@ func TestProgramsHandlerFollowsThePartOfAWholeKind(t *testing.T) {
 	r.must(r.manager.GetClient().Get(t.Context(), key("theirs"), &kept))
 	if sharding.Moved(&kept) {
 		t.Error("the cached object is marked")
+	}
+}
+
+func TestDeletionsOfAWholeKindCostNoGets(t *testing.T) {
+	r := twoPods(t, manager.Options{})
+	r.complete(r.pods().Owns(secret).Watches(secret, handler.Funcs{
+		DeleteFunc: func(_ context.Context, e event.DeleteEvent, _ queue) { r.record("deleted", e.Object.GetName()) },
+	}), r.recorder(""))
+	r.start()
+	r.awaitSeen("", "ours")
+	r.remove("Secret", "theirs")
+	r.remove("Secret", "ours")
+	r.awaitSeen("deleted", "theirs", "ours")
+	expectEqual(t, "deletions", strings.Join(r.recorded("deleted"), " "), "theirs ours")
+	if r.hasRequested("get secrets") {
+		t.Error("the server was asked")
+	}
+}
+
+func TestUnshardedControllerWaitsForAllObjects(t *testing.T) {
+	r := twoPods(t, manager.Options{})
+	r.complete(r.pods(), r.recorder(""))
+	r.start()
+	r.awaitSeen("", "ours")
+	// The first list of all objects fails, which leaves the controller time to start too early.
+	r.forbid("list pods")
+	lists := r.countRequests("list pods")
+	registry := builder.WithPredicates(predicate.Funcs{CreateFunc: func(e event.CreateEvent) bool {
+		r.record("registry", e.Object.GetName())
+		return true
+	}})
+	r.must(builder.ControllerManagedBy(r.manager).For(pod, registry).Complete(r.recorder("plain", func(context.Context, reconcile.Request) {
+		r.record("known", strings.Join(slices.Sorted(slices.Values(r.recorded("registry"))), " "))
+	})))
+	r.await("a second attempt", func() bool { return r.countRequests("list pods") >= lists+2 })
+	r.forbid("")
+	r.awaitSeen("plain", "ours")
+	expectEqual(t, "the objects at the first reconcile", r.recorded("known")[0], "ours theirs")
+}
+
+func TestListIsWholeOrFailsOnceItsInformerStops(t *testing.T) {
+	r := twoPods(t, manager.Options{})
+	r.complete(r.pods(), r.recorder(""))
+	r.start()
+	r.awaitSeen("", "ours")
+	for range 3 {
+		r.must(r.manager.GetCache().RemoveInformer(t.Context(), secret))
+		expectEqual(t, "after a removal", r.listed(t.Context(), &corev1.SecretList{}), "ours theirs")
+	}
+	r.stop()
+	r.must(r.ended())
+	expectEqual(t, "a whole kind after the stop", r.listed(t.Context(), &corev1.SecretList{}), "ours theirs")
+	expectRemedy(t, r.manager.GetClient().List(t.Context(), &corev1.PodList{}), "the informer has stopped")
+}
+
+func TestHandlerThatWaitsForAllObjectsLetsTheManagerStop(t *testing.T) {
+	r := twoPods(t, manager.Options{})
+	informer, err := r.manager.GetCache().GetInformer(t.Context(), pod)
+	r.must(err)
+	_, err = informer.AddEventHandler(toolscache.ResourceEventHandlerFuncs{UpdateFunc: func(_, _ any) {
+		r.record("handler", "waits")
+		r.listed(context.TODO(), &corev1.PodList{})
+	}})
+	r.must(err)
+	r.complete(r.pods(), r.recorder(""))
+	r.start()
+	r.awaitSeen("", "ours")
+	r.forbid("list pods")
+	r.label("Pod", "ours", "changed")
+	r.awaitSeen("handler", "waits")
+	r.stop()
+	r.must(r.ended())
+}
+
+func TestTakeOverShowsOwnsNoChildOfAnotherMember(t *testing.T) {
+	r := twoPods(t, manager.Options{})
+	// The take-over repeats the children only for an object that For drops.
+	r.put("Pod", "dropped", ours)
+	drops := builder.WithPredicates(predicate.NewPredicateFuncs(func(o client.Object) bool { return o.GetName() != "dropped" }))
+	counts := builder.WithPredicates(predicate.Funcs{CreateFunc: func(e event.CreateEvent) bool {
+		r.record("created", e.Object.GetName())
+		return true
+	}})
+	r.complete(builder.ControllerManagedBy(r.manager).For(pod, drops).Owns(secret, counts), r.recorder(""))
+	r.must(r.manager.Add(manager.RunnableFunc(func(ctx context.Context) error { return r.manager.GetClient().List(ctx, &corev1.SecretList{}) })))
+	r.start()
+	r.awaitSeen("", "ours")
+	// The informer's own event is the first.
+	r.await("the repeated list", func() bool {
+		return len(slices.DeleteFunc(r.recorded("created"), func(name string) bool { return name != "ours" })) > 1
+	})
+	r.stop()
+	r.must(r.ended())
+	if slices.Contains(r.recorded("created"), "theirs") {
+		t.Errorf("Owns got %v", r.recorded("created"))
 	}
 }

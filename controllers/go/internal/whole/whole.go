@@ -1,14 +1,20 @@
 // Package whole lets package shardmanager widen a sharded informer to all objects of its kind.
 package whole
 
-import "k8s.io/client-go/tools/cache"
+import (
+	"context"
+
+	"k8s.io/client-go/tools/cache"
+)
 
 // Informer is implemented by the informers of package sharding.
 type Informer interface {
 	// Widen makes the store hold all objects from now on, and reports whether this was the first call.
 	Widen() bool
-	// Widened is closed once the store holds all objects, or the informer has stopped.
-	Widened() <-chan struct{}
+	// IsWhole reports whether the store holds all objects.
+	IsWhole() bool
+	// AwaitWhole returns once the store holds all objects, the informer is told to stop, or the context ends.
+	AwaitWhole(ctx context.Context)
 	// IsInPart reports whether an item of the store lies in the member's slots.
 	IsInPart(item any) bool
 }
