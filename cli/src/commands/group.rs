@@ -196,9 +196,12 @@ impl Report {
 
 impl Owner {
     fn describe(&self) -> String {
-        let Self { kind, name, slot, pod, .. } = self;
-        match pod {
-            Some(pod) => format!("{kind} {name} is in slot {slot}, which belongs to the pod {pod}."),
+        let Self { kind, name, slot, member, pod } = self;
+        // Pods with long names can differ only after the cut, but their members' names still do.
+        match member.as_ref().zip(pod.as_ref()) {
+            Some((member, pod)) => {
+                format!("{kind} {name} is in slot {slot}, which belongs to the pod {pod} (member {member}).")
+            }
             None => format!("{kind} {name} is in slot {slot}, which has no owner now."),
         }
     }
