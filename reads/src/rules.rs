@@ -35,7 +35,5 @@ pub use self::get_sharing::{GetSharing, SHARED_GETS};
 pub use self::load_cost::{Counted, EventRead, LoadCost, LoadStep, OPEN_WATCHES};
 pub use self::pollers::{POLLS, PollerRead, Pollers};
 pub use self::probes::{Arrivals, ProbePolicy};
-pub use self::scans::{
-    EVENTS_OF_MAX_INTERVAL, RECENT_EVENT, Scan, comparison_interval, is_poll, next_event_wait,
-};
+pub use self::scans::{RECENT_EVENT, Scan, comparison_interval, is_poll, next_event_wait};
 pub use self::threshold::Threshold;

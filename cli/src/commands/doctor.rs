@@ -114,9 +114,19 @@ enum ProcessRole {
     Shard,
 }
 
-/// Runs the checks and prints them. Those that need the apiserver are left out if it cannot be used.
+/// Runs the checks and prints them.
 pub(crate) async fn doctor(arguments: DoctorArguments) -> Result<(), CliError> {
-    let DoctorArguments { serve, role, server_name, only_problems, output: format, peers } = arguments;
+    let DoctorArguments { only_problems, output: format, .. } = arguments;
+    let mut report = Box::pin(check(arguments)).await;
+    if only_problems {
+        report.keep_problems();
+    }
+    print(&report, format)
+}
+
+/// The checks that need the apiserver are left out if it cannot be used.
+async fn check(arguments: DoctorArguments) -> Report {
+    let DoctorArguments { serve, role, server_name, peers, .. } = arguments;
     let ServeArguments { upstream, feeds, listen, .. } = serve;
     let lifecycle = Lifecycle::new();
     let serves_clients = role != ProcessRole::Shard;
@@ -176,10 +186,7 @@ pub(crate) async fn doctor(arguments: DoctorArguments) -> Result<(), CliError> {
     report.add("running", running.checks);
     report.add("chart", chart.checks);
     report.add("nodes", node_checks);
-    if only_problems {
-        report.keep_problems();
-    }
-    print(&report, format)
+    report
 }
 
 /// The doctor's own flags for local authorization, or in place of their defaults those of the weir that it checks.

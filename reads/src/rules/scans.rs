@@ -12,7 +12,7 @@ use super::bounds::MAX_DIRECT_OBJECTS;
 /// The longest time between two comparisons of a namespace.
 const MAX_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of Events from which that time applies. It is about eight times what their comparison takes.
-pub const EVENTS_OF_MAX_INTERVAL: usize = 10_000;
+pub(super) const EVENTS_OF_MAX_INTERVAL: usize = 10_000;
 
 /// The most tracked namespaces, at about 80 bytes each. The least recently read is evicted.
 pub(super) const MAX_NAMESPACES: NonZeroUsize = NonZeroUsize::new(4_096).expect("not zero");

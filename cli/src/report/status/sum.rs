@@ -183,7 +183,7 @@ mod tests {
 
     use super::*;
 
-    fn report(role: &str, fields: Value) -> StatusReport {
+    fn report(role: &str, fields: &Value) -> StatusReport {
         let mut report = json!(StatusReport { role: role.into(), ready: true, ..StatusReport::default() });
         report.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
         serde_json::from_value(report).unwrap()
@@ -194,7 +194,7 @@ mod tests {
             json!({"requests": sent, "explanation": "Late.", "remedy": remedy, "resources": [remedy]});
         report(
             "proxy",
-            json!({
+            &json!({
                 "work": [Work { resource: "events".into(), sent, not_scanned: 1_000 * sent, ..Work::default() }],
                 "requests": {"total": 9, "reads": 8, "hits": 6, "listedUpstream": 1, "passed": 3, "saved": 5},
                 "failedRequests": {"403": 1},
@@ -210,7 +210,7 @@ mod tests {
             Work { resource: "events".into(), read_upstream: 50, scanned_upstream: 40, ..Work::default() };
         let shard = report(
             "shard",
-            json!({
+            &json!({
                 "work": [read],
                 "failingChecks": ["mirrors loaded"],
                 "ownRequests": [{"purpose": "list", "requests": 4}],

@@ -223,7 +223,7 @@ async fn the_report_opens_with_the_factor_of_its_waits() {
     match claim.split_once(" times as quick") {
         // The factor has two digits or more.
         Some((before, _)) => {
-            assert!((numbers(before).pop().unwrap() / factor - 1.0).abs() < 0.04, "{opening}")
+            assert!((numbers(before).pop().unwrap() / factor - 1.0).abs() < 0.04, "{opening}");
         }
         None => assert!(claim.contains("was as quick as") && (1.0..1.07).contains(&factor), "{opening}"),
     }
