@@ -29,7 +29,8 @@ const NODE_READS: [NodeRead; 2] = [
 /// The usual requests that a log lacks.
 pub(super) struct Omissions {
     verbs: Vec<&'static str>,
-    has_no_events: bool,
+    lacks_event_reads: bool,
+    lacks_event_writes: bool,
     node_reads: Vec<&'static str>,
 }
 
@@ -43,25 +44,26 @@ impl Omissions {
         };
         Self {
             verbs: VERBS.into_iter().filter(|verb| !rows().any(|row| row.forecast.verb == *verb)).collect(),
-            has_no_events: !tally.event_traffic.has_writes() && !rows().any(Row::reads_events),
+            lacks_event_reads: !rows().any(Row::reads_events),
+            lacks_event_writes: !tally.event_traffic.has_writes(),
             node_reads: NODE_READS.into_iter().filter(lacks).map(|read| read.description).collect(),
         }
     }
 
     /// Whether any workload may send reads that mirrors serve, and that the log lacks. Mirrors serve few gets.
     pub(super) fn may_hide_served_reads(&self) -> bool {
-        self.has_no_events || self.verbs.iter().any(|verb| *verb != "get")
+        (self.lacks_event_reads && self.lacks_event_writes) || self.verbs.iter().any(|verb| *verb != "get")
     }
 
     pub(super) fn warnings(&self) -> Vec<String> {
         let of_verb = |verb| format!("The log has no {verb} requests. The audit policy may omit them.");
         let mut warnings: Vec<_> = self.verbs.iter().map(of_verb).collect();
-        if self.has_no_events {
-            warnings.push(
-                "The log has no request for Events. The audit policy may omit them, as that of EKS does, so job \
+        if self.lacks_event_reads {
+            let lacking = if self.lacks_event_writes { "request for" } else { "read of" };
+            warnings.push(format!(
+                "The log has no {lacking} Events. The audit policy may omit them, as that of EKS does, so job \
                  runners may gain although the report does not show it. `weir advise --from-cluster` counts their reads."
-                    .to_owned(),
-            );
+            ));
         }
         warnings.extend(self.node_reads.iter().map(|reads| {
             format!("The log lacks {reads}. The audit policy may omit them, and the shares are then too low.")

@@ -29,6 +29,8 @@ struct Scans {
     requests: f64,
     /// The mean number of Events that a request scans.
     events: f64,
+    /// The Events of all namespaces, which is the most that one request can scan.
+    stored: f64,
     /// The time for one Event.
     weight: f64,
 }
@@ -38,9 +40,19 @@ impl Scans {
         self.requests * self.events * self.weight
     }
 
-    /// The reads of a small namespace are direct reads.
+    /// The most requests that can be of a large namespace. Those of a small one are direct reads, and can hide the others
+    /// in the mean.
+    fn large_requests(&self) -> f64 {
+        let small = MAX_DIRECT_OBJECTS as f64;
+        if self.events.max(self.stored) > small {
+            self.requests * (self.events / small).min(1.0)
+        } else {
+            0.0
+        }
+    }
+
     fn movable_time(&self) -> f64 {
-        if self.events > MAX_DIRECT_OBJECTS as f64 { self.time() } else { 0.0 }
+        if self.large_requests() > 0.0 { self.time() } else { 0.0 }
     }
 
     /// The time of the reads that are of a large namespace, whatever the mean hides, and whose proof a new Event gives
@@ -61,6 +73,7 @@ impl EventReads {
         let lists = Scans {
             requests: count(Counter::Lists),
             events: count(Counter::Scanned) / count(Counter::Lists).max(1.0),
+            stored: stored(EVENTS),
             weight: weights.scanned_by_list,
         };
         let watches = Scans {
@@ -68,6 +81,7 @@ impl EventReads {
             // No metric counts the Events that the start of a watch reads, or tells the watches that resume and read
             // none. So each is taken to read an average namespace.
             events: stored(EVENTS) / stored("namespaces").max(1.0),
+            stored: stored(EVENTS),
             weight: weights.scanned_by_watch,
         };
         Self {
@@ -88,8 +102,7 @@ impl EventReads {
     /// Whether the reads would start a mirror that spares etcd, or would have done so when the open watches began.
     pub(super) fn starts_mirror(&self) -> bool {
         let periods = self.seconds / SUSTAINED_READS.period.as_secs_f64();
-        let large_reads: f64 =
-            self.scans.iter().filter(|scans| scans.movable_time() > 0.0).map(|scans| scans.requests).sum();
+        let large_reads: f64 = self.scans.iter().map(Scans::large_requests).sum();
         !self.is_cached
             && (large_reads / periods.max(1.0)).max(self.open_watches) >= SUSTAINED_READS.count as f64
     }

@@ -73,8 +73,8 @@ impl Forecast {
         let all_moved = Outcome::new(&all_effect, load);
         let kubelets_direct = Outcome::new(&direct_effect, load);
         let needs_kubelets = direct_effect.movable < all_effect.movable / 2.0;
-        let verdicts = [all_moved.verdict, kubelets_direct.verdict];
-        let next_step = NextStep::new(verdicts, needs_kubelets, &estimate(Setup::KubeletsDirect));
+        let label_only = Outcome::new(&estimate(Setup::LabelOnly).total(), load);
+        let next_step = NextStep::new([&all_moved, &kubelets_direct, &label_only], needs_kubelets, estimate);
         let mut warnings = warnings(interval, weights, load.scale());
         warnings.extend(uncertainty_warning(all_effect.uncertain / weighted));
         let events_share = EventReads::new(interval, &weights.apiserver).time() / weighted;
@@ -89,7 +89,7 @@ impl Forecast {
             next_step,
             all_moved,
             kubelets_direct,
-            label_only: Outcome::new(&estimate(Setup::LabelOnly).total(), load),
+            label_only,
             warnings,
         }
     }
@@ -146,8 +146,8 @@ fn warnings(interval: &Interval, weights: &Weights, scale: f64) -> Vec<String> {
 fn uncertainty_warning(share: f64) -> Option<String> {
     (share >= NOTABLE_SHARE).then(|| {
         format!(
-            "Up to {:.0}% of the CPU time goes to small consistent lists, to gets, or to lists of Events while few are \
-             written. weir saves those only if reads share a proof, which the metrics cannot tell, so they raise only \
+            "Up to {:.0}% of the CPU time goes to small consistent lists, to gets, or to reads of Events in namespaces \
+             that may be small or quiet. The metrics cannot tell whether weir would save those, so they raise only \
              the high end of the saving. An audit log shows the clients: `weir advise AUDIT_LOG`.",
             share * 100.0
         )

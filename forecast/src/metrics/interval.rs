@@ -143,7 +143,7 @@ impl Interval {
             has_own_clock: pairs.iter().all(|pair| pair.seconds().is_some()),
             minor_release: pairs.iter().filter_map(|pair| pair.after.minor_release).max(),
             counts_consistent_lists: pairs.iter().all(|pair| pair.after.counts_consistent_lists),
-            caches_events: pairs.iter().any(|pair| pair.after.caches_events),
+            caches_events: pairs.iter().all(|pair| pair.after.caches_events),
             ..Self::default()
         };
         for pair @ Pair { before, after } in pairs {

@@ -9,7 +9,8 @@ use super::counts::Counter;
 use super::estimate::Estimate;
 use super::interval::Interval;
 use super::names::{EVENTS, SLICES, is_custom};
-use super::outcome::Verdict;
+use super::outcome::{Outcome, Verdict};
+use super::setup::{Setup, is_of_network_plugin};
 use crate::{EVENTS_CACHE_REMEDY, EVENTS_GUIDE};
 
 #[derive(Debug, Serialize)]
@@ -32,6 +33,7 @@ impl<'a> Readers<'a> {
         match resource {
             "services" | SLICES => Self::KubeProxies,
             EVENTS => Self::JobRunners,
+            _ if is_of_network_plugin(resource) => Self::NodeAgents,
             _ if is_custom(resource) && is_watched_by_nodes(resource, interval) => Self::NodeAgents,
             _ => Self::WorkloadsOf(resource),
         }
@@ -46,11 +48,20 @@ fn is_watched_by_nodes(resource: &str, interval: &Interval) -> bool {
 }
 
 impl NextStep {
-    /// Kubelets come last, since they are the hardest to move. The verdicts are those with and without them, and the
-    /// estimate is the one without them.
-    pub(super) fn new(verdicts: [Verdict; 2], needs_kubelets: bool, estimate: &Estimate<'_>) -> Self {
+    /// The label comes first, and kubelets last, since they are the hardest to move.
+    pub(super) fn new<'a>(
+        outcomes @ [all_moved, kubelets_direct, label_only]: [&Outcome; 3],
+        needs_kubelets: bool,
+        estimate: impl Fn(Setup) -> Estimate<'a>,
+    ) -> Self {
+        let verdicts = [all_moved.verdict, kubelets_direct.verdict];
+        let is_in_vain =
+            verdicts == [Verdict::DoesNotPay; 2] || outcomes.iter().all(|outcome| outcome.costs_more);
         let (action, guide) = match verdicts {
-            [Verdict::DoesNotPay, Verdict::DoesNotPay] => {
+            _ if label_only.verdict == Verdict::Pays => {
+                return Self::for_main_readers(&estimate(Setup::LabelOnly));
+            }
+            _ if is_in_vain => {
                 ("measure again during a rollout or a restart of nodes", "docs/guides/will-weir-help.md")
             }
             [_, Verdict::CannotTell] | [Verdict::CannotTell, Verdict::DoesNotPay] => {
@@ -59,7 +70,7 @@ impl NextStep {
             [_, Verdict::DoesNotPay] if needs_kubelets => {
                 ("move the kubelets, which a managed cluster does not allow", "docs/guides/kubelets.md")
             }
-            _ => return Self::for_main_readers(estimate),
+            _ => return Self::for_main_readers(&estimate(Setup::KubeletsDirect)),
         };
         Self { action: action.to_owned(), guide }
     }

@@ -14,6 +14,10 @@ use super::names::{RUNTIME_CLASSES, SLICES};
 const NETWORK_PLUGINS: [&str; 5] =
     [".cilium.io", ".projectcalico.org", ".antrea.io", ".ovn.org", ".kubeovn.io"];
 
+pub(super) fn is_of_network_plugin(resource: &str) -> bool {
+    NETWORK_PLUGINS.iter().any(|group| resource.ends_with(group))
+}
+
 /// A way to install weir.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Setup {
@@ -56,7 +60,7 @@ impl Setup {
         match resource {
             "" | "leases.coordination.k8s.io" => false,
             "secrets" => self == Self::AllMoved,
-            _ => self != Self::LabelOnly || !NETWORK_PLUGINS.iter().any(|group| resource.ends_with(group)),
+            _ => self != Self::LabelOnly || !is_of_network_plugin(resource),
         }
     }
 

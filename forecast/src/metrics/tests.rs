@@ -167,6 +167,26 @@ fn node_agents_are_recognized_by_their_watches_of_custom_resources() {
 }
 
 #[test]
+fn the_next_step_is_one_that_the_paying_setup_allows() {
+    let step = watched_custom_resources("cilium.io", 100, 100).next_step;
+    assert_eq!(step.action, "route the workloads that read pods", "the label alone pays");
+    let restarted = "apiserver_watch_events_total{resource=\"ciliumnodes.cilium.io\"} 100000\n";
+    assert_eq!(forecast(6, restarted).next_step.guide, "docs/guides/node-agents.md", "no watch is open");
+}
+
+#[test]
+fn a_loss_in_every_setup_is_the_conclusion_whatever_is_uncertain() {
+    let mut weights = round_weights();
+    weights.weir.idle_second = 1e6;
+    let after = scrape(&page(1_000, 125, 12, &listed_pods(500, 500, 75_000, 150)));
+    let interval = Interval::between(&scrape(&page(1_000, 100, 10, "")), &after, MINUTE).unwrap();
+    let forecast = Forecast::new(&interval, &weights);
+    assert_eq!(forecast.all_moved.verdict, Verdict::CannotTell);
+    let text = text::render(&forecast);
+    assert!(text.contains("weir would not pay") && text.contains("Next step: measure again"), "{text}");
+}
+
+#[test]
 fn the_label_moves_node_agents_but_no_network_plugin() {
     let high = |group| watched_custom_resources(group, 100, 100).label_only.saving.high;
     assert_eq!([high("a.test"), high("cilium.io")], [17.5 / 17.75, 7.5 / 17.75].map(thousandths));
@@ -269,6 +289,25 @@ fn lists_of_a_namespace_with_few_events_are_not_saved_but_the_apiservers_cache_i
     assert!(small.warnings.concat().contains("--watch-cache-sizes=events#100"), "{:?}", small.warnings);
     let mixed = with_events(201).all_moved;
     assert!(mixed.saving.low < 0.01 && mixed.saving.high > 0.7, "nearly all may be small: {mixed:?}");
+}
+
+#[test]
+fn many_lists_of_small_namespaces_hide_no_large_one_from_the_high_end() {
+    // 100 lists of 10,000 Events, and 9,900 of none.
+    let lists = polled_events(10_000, 125).replace("10000e4", "100e4");
+    let mixed =
+        forecast_with("apiserver_storage_objects{resource=\"events\"} 10000\n", 16, &lists).label_only;
+    assert!(mixed.saving.high > 0.6 && mixed.saving.low <= 0.0, "{mixed:?}");
+}
+
+#[test]
+fn one_apiservers_cache_of_events_hides_no_scans_of_another() {
+    let cached = "apiserver_watch_cache_events_received_total{resource=\"events\"} 125\n";
+    let both = |pages: [String; 2]| pages.iter().flat_map(|page| scrape(page)).collect::<Vec<_>>();
+    let before = both([page(1_000, 100, 10, ""), page(2_000, 100, 10, "")]);
+    let after = both([page(1_000, 125, 23, &polled_events(100, 125)), page(2_000, 125, 11, cached)]);
+    let forecast = Forecast::new(&Interval::between(&before, &after, MINUTE).unwrap(), &round_weights());
+    assert!(forecast.all_moved.saving.high > 0.9, "{forecast:?}");
 }
 
 #[test]

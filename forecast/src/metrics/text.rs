@@ -73,23 +73,21 @@ fn conclusion(forecast: &Forecast) -> &'static str {
     let costs_more = outcomes.iter().all(|outcome| outcome.costs_more);
     match verdicts {
         [_, _, Verdict::Pays] => {
-            "weir would pay at this load with the label alone: it would save more CPU time than it uses."
+            "By the estimate, weir would pay with the label alone: it would save more CPU time than it uses."
         }
-        [_, Verdict::Pays, _] => "weir would pay at this load if kube-proxy and the node agents use it.",
+        [_, Verdict::Pays, _] => "By the estimate, weir would pay if kube-proxy and the node agents use it.",
         [Verdict::Pays, ..] => {
-            "weir would pay at this load if all clients use it, and with local authorization."
+            "By the estimate, weir would pay if all clients use it, and with local authorization."
         }
-        _ if costs_more && saves_little => {
-            "weir would not pay at this load: it would cost more CPU time than it saves."
+        _ if costs_more && verdicts.contains(&Verdict::MovesLoad) => {
+            "weir would relieve the apiserver at this load, but cost more CPU time than it saves."
         }
+        _ if costs_more => "weir would not pay at this load: it would cost more CPU time than it saves.",
         _ if verdicts.contains(&Verdict::CannotTell) => {
             "The metrics cannot tell whether weir would pay at this load: that depends on who sends the reads."
         }
         _ if saves_little => {
             "weir would not pay at this load: it would save the apiserver too little CPU time."
-        }
-        _ if costs_more => {
-            "weir would relieve the apiserver at this load, but cost more CPU time than it saves."
         }
         _ => "weir would relieve the apiserver at this load, but it may use as much CPU time as it saves.",
     }
