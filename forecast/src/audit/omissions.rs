@@ -52,7 +52,7 @@ impl Omissions {
 
     /// Whether any workload may send reads that mirrors serve, and that the log lacks. Mirrors serve few gets.
     pub(super) fn may_hide_served_reads(&self) -> bool {
-        (self.lacks_event_reads && self.lacks_event_writes) || self.verbs.iter().any(|verb| *verb != "get")
+        self.lacks_event_reads || self.verbs.iter().any(|verb| *verb != "get")
     }
 
     pub(super) fn warnings(&self) -> Vec<String> {

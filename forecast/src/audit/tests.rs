@@ -410,9 +410,12 @@ fn no_client_is_told_to_stay_direct_for_reads_that_the_log_may_omit() {
 
     log.push(at(0, event("kubelet", "create", JOB_EVENTS)));
     let report = report_of(&log);
-    assert_eq!((report.direct.len(), report.warnings.len()), (2, 1), "{report:?}");
+    assert_eq!((report.direct.len(), report.warnings.len()), (1, 1), "{report:?}");
     assert!(report.warnings[0].starts_with("The log has no read of Events"), "{report:?}");
-    log.pop();
+    log.push(at(1, event(scheduler, "list", JOB_EVENTS)));
+    let report = report_of(&log);
+    assert_eq!((report.direct.len(), report.warnings.len()), (2, 0), "{report:?}");
+    log.truncate(3);
     log[1] = event("alice", "list", JOB_EVENTS);
     assert!(report_of(&log).direct.iter().all(|client| client.user != SHOP), "the log has no watch");
 }
