@@ -124,7 +124,7 @@ impl Observer {
                 },
             },
         );
-        // These two come after the flush above.
+        // The two counters of the work are registered last, so that the flush above has added the open responses to them.
         registry.register(
             "sent_objects",
             "Objects and watch events that mirrors have sent",

@@ -20,7 +20,7 @@ pub(super) struct NodeAgents {
     /// The number of open watches of each agent and node. The limits on connections and streams bound the entries.
     watches: Mutex<BTreeMap<(&'static str, Text), usize>>,
     agent_nodes: Family<[(&'static str, &'static str); 1], Gauge>,
-    /// It tells a node that has left weir from one that has left the cluster.
+    /// The number of Node objects, which tells a node that has left weir from one that has left the cluster.
     pub(super) cluster_nodes: Gauge,
 }
 

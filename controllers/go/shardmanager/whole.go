@@ -1,7 +1,7 @@
 // Widens the informers of a sharded kind to all its objects, once a reader needs more than this member's part.
 //
-// The same store then answers every read, and feeds every handler. A second cache would hold the part twice, give each handler
-// its events twice, and could lag behind the event that has caused a reconcile.
+// A widened informer's store answers every read, and feeds every handler. A second cache would hold the part twice, give
+// each handler its events twice, and could lag behind the event that has caused a reconcile.
 
 package shardmanager
 

@@ -51,6 +51,15 @@ fn admin_url(running: &mut Running) -> String {
     running.line().strip_prefix("admin: ").unwrap().trim_end().to_owned()
 }
 
+/// Starts `weir serve` with a mirror of config maps, and returns it with its admin URL once it is ready.
+fn start_serve(cluster: &Cluster, name: &str) -> (Running, String) {
+    let flags = ["--kubeconfig", &cluster.kubeconfig(), "--mirror", "configmaps", "--admin", "127.0.0.1:0"];
+    let mut running = Running::run("serve", name, &flags);
+    let admin = admin_url(&mut running);
+    running.ready();
+    (running, admin)
+}
+
 async fn await_text(tab: &mut Tab, selector: &str, part: &str) {
     until(&format!("{selector} shows {part:?}"), async || tab.text(selector).contains(part)).await;
 }
@@ -59,10 +68,7 @@ async fn await_text(tab: &mut Tab, selector: &str, part: &str) {
 #[ignore = "needs Chromium; `make test-all` runs it"]
 async fn the_header_is_not_green_without_an_apiserver_or_after_a_crash() {
     let cluster = Cluster::start("page-health").await;
-    let flags = ["--kubeconfig", &cluster.kubeconfig(), "--mirror", "configmaps", "--admin", "127.0.0.1:0"];
-    let mut running = Running::run("serve", "page-health", &flags);
-    let admin = admin_url(&mut running);
-    running.ready();
+    let (running, admin) = start_serve(&cluster, "page-health");
     let mut tab = Tab::start(&running.directory);
     tab.open(&admin, WIDTHS[0]);
     await_text(&mut tab, "#readiness .good", "ready").await;
@@ -132,10 +138,7 @@ async fn the_header_is_green_once_killed_shard_nodes_have_recovered() {
 #[ignore = "needs Chromium; `make test-all` runs it"]
 async fn the_header_is_green_once_the_apiserver_is_back() {
     let cluster = Cluster::start("page-outage").await;
-    let flags = ["--kubeconfig", &cluster.kubeconfig(), "--mirror", "configmaps", "--admin", "127.0.0.1:0"];
-    let mut running = Running::run("serve", "page-outage", &flags);
-    let admin = admin_url(&mut running);
-    running.ready();
+    let (running, admin) = start_serve(&cluster, "page-outage");
     let mut tab = Tab::start(&running.directory);
     let apiserver = cluster.sim.instance(0);
     apiserver.set_gateway_status(Some(http::StatusCode::BAD_GATEWAY));
