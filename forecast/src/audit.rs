@@ -5,6 +5,10 @@
 //! 3. `mirrors`, `fleets` and `pollers` replay the reads through weir's rules, in the order of their `timeline`.
 //! 4. `report` adds up the outcomes, and `clients` tells how to route each user. `omissions` tells what the log
 //!    cannot show.
+//!
+//! The report prints the assumptions that matter most. Besides, a watch counts as served even if weir would
+//! read its initial events at the apiserver, or pass it through for an unusual WebSocket handshake, which no
+//! log shows.
 
 mod clients;
 mod event;

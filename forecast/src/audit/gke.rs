@@ -1,4 +1,7 @@
 //! Rebuilds an audit event from an entry of GKE's Cloud Logging, which has no URI, stage or HTTP status.
+//!
+//! Without the query, every get looks like one without a resourceVersion. An impersonated read is not
+//! recognized, and counts like any other. The clients of one user are not told apart.
 
 use serde::Deserialize;
 use serde_json::Value;
