@@ -1,6 +1,8 @@
 //! Finds the pods whose egress NetworkPolicies do not let them reach weir.
 //!
 //! Policies apply after a Service's address has been translated, so the destination is a pod of weir and its own port.
+//!
+//! An `ipBlock` is taken to match the addresses of pods, although that depends on the network plugin.
 
 use serde_json::Value;
 use weir_routing::items;
