@@ -1,5 +1,17 @@
 //! Fleet workload: a kubelet, a kube-proxy and agents on each node, each with its own connection and identity. They
 //! start, run steadily, see pods come and go, and restart. Pods are written throughout. `node` has their requests.
+//!
+//! The default shape is that of the load test of `ClusterLoader2`. A newer test of 5,000 nodes has a sixth of
+//! its Services. `make test-long JOB=whole-fleet` compares the fleet with hollow nodes of the same shape.
+//! These were the fleet's errors in one run with weir 0.6.0, 24 nodes of 12 pods and Kubernetes 1.37, on two
+//! cores that other tests shared:
+//!
+//! | | directly | through weir |
+//! |---|---|---|
+//! | requests in a start or a restart | -3.0 % | -3.0 % |
+//! | requests in the steady phase | -3.4 % | -1.4 % |
+//! | requests for each pod that starts and ends | +0.3 % | +2.5 % |
+//! | the apiserver's CPU time in the restart | -13 % | -8 % |
 
 mod credentials;
 mod layout;
