@@ -18,6 +18,27 @@
 //!
 //! A shorter default timeout for proofs would not help. Proofs are slowest when a fleet restarts, and each
 //! read that is passed through slows them further.
+//!
+//! # One proof, step by step
+//!
+//! A busy mirror of 800 pods has the frontier 100. All resources share one sequence of revisions, so most
+//! revisions are no events of this mirror.
+//!
+//! | step | upstream's revision | frontier |
+//! |---|---|---|
+//! | A client updates a pod. The event is still on its way to weir. | 103 | 100 |
+//! | Two Leases are renewed. | 105 | 100 |
+//! | The client lists all pods. The mirror lacks the client's own write. | 105 | 100 |
+//! | A probe returns 105, so no write from before the list has a higher revision. | 105 | 100 |
+//! | The pod's event arrives. For all that weir knows, 104 and 105 changed pods too. | 105 | 103 |
+//! | Another pod changes. A watch delivers in order, so weir has every change up to 105. | 106 | 106 |
+//!
+//! weir now serves the list at revision 106. If no other pod changes, the frontier stays at 103, and weir
+//! makes a comparison: it lists the pods' metadata. That list has the revision 105, and the same keys, uids
+//! and resourceVersions as the mirror, so weir serves the mirror's pods as the list at 105.
+//!
+//! With 8,000 pods a comparison would cost too much. weir then makes a catch-up: it opens a second watch from
+//! revision 103. That watch delivers no event, and then a bookmark at 105, which moves the frontier there.
 
 mod comparison;
 pub(crate) mod driver;
