@@ -4,6 +4,8 @@
 //! would then cost the starting apiserver a review. So only a few reads are reviewed, which a lone client does not notice, and the
 //! others wait. In a large cluster the pods take a minute, so a read that has waited for long gets 429 and comes again. Its kubelet
 //! loses little, since it learns of new pods only from the same list. No permission lasts longer for this.
+//!
+//! A proxy of shard nodes takes up to a second to learn of such a restart, and reviews every read until then.
 
 use std::time::Duration;
 
