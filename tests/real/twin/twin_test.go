@@ -1,5 +1,5 @@
 // Package twin checks that a fault of the control plane leaves no client worse off with weir. Each client runs once directly,
-// behind a load balancer, and once through each weir, in one cluster of two apiservers. docs/guides/faults.md has the results.
+// behind a load balancer, and once through each weir, in one cluster of two apiservers. README.md has the results.
 package twin
 
 import (
