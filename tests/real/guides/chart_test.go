@@ -110,7 +110,7 @@ func followUpgrades(t *testing.T, r *reader) {
 	r.run(install, "topology=sharded")
 	assertContains(t, r.sh(installed), "deployment.apps/weir-proxy ", "statefulset.apps/weir-shard-0 ", "configmap/weir-kubeconfig ")
 
-	r.run(install, "--reset-then-reuse-values")
+	r.run(upgrades, "--reset-then-reuse-values")
 	if image := template(t, "weir", "weir-proxy").Spec.Containers[0].Image; image != "weir.test/weir:local-2" {
 		t.Errorf("after the upgrade, the image is %s", image)
 	}

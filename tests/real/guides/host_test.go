@@ -60,8 +60,8 @@ func followTroubleshooting(t *testing.T, r *reader) {
 	if len(shown) != 3 {
 		t.Fatalf("%s shows %d outputs, want 3", trouble, len(shown))
 	}
-	// A new process, so that `weir status` counts only this page's requests.
-	r.run(inFront, "--write-kubeconfig")
+	// A new process, so that `weir status` counts only this page's requests. The page begins with --mirror.
+	r.startServer(strings.Replace(r.find(inFront, "--write-kubeconfig").Script, "--preload", "--mirror", 1))
 	assertContains(t, r.run(trouble, "get --raw"), shown[0][1])
 	wait.Eventually(t, "the page's section in `weir status`", patience, func() error {
 		if out := r.run(trouble, "weir status"); !strings.Contains(out, shown[1][1]) {
@@ -74,7 +74,7 @@ func followTroubleshooting(t *testing.T, r *reader) {
 }
 
 func followAudit(t *testing.T, r *reader) {
-	r.run(authentication, "--audit-log-path")
+	r.run(auditing, "--audit-log-path")
 	assertFromMirror(t, r.server, "secrets", func() string {
 		return r.sh("kubectl --kubeconfig ~/.kube/weir.kubeconfig get --raw '/api/v1/secrets?resourceVersion=0' -v=8")
 	})
@@ -116,7 +116,7 @@ func followRunningForOthers(t *testing.T, r *reader) {
 
 // followTicks checks the permission only. The package deploy tests ticks themselves.
 func followTicks(t *testing.T, r *reader) {
-	r.run(deploying, "weir-tick")
+	r.run(ticks, "weir-tick")
 	r.sh("kubectl --namespace weir-ticks get configmap weir-tick")
 	r.awaitAllowed("kube-system:weir", "patch configmap/weir-tick --namespace weir-ticks")
 }

@@ -16,9 +16,9 @@ import (
 
 const (
 	readme         = "README.md"
+	auditing       = "docs/guides/audit.md"
 	authentication = "docs/guides/authentication.md"
 	benchmarking   = "docs/guides/benchmarking.md"
-	deploying      = "docs/guides/deploy.md"
 	directClients  = "docs/guides/direct-clients.md"
 	doctor         = "docs/guides/doctor.md"
 	firstSteps     = "docs/guides/first-steps.md"
@@ -29,15 +29,17 @@ const (
 	pointingPods   = "docs/guides/pods.md"
 	runbook        = "docs/guides/runbook.md"
 	shardedWatches = "docs/guides/sharded-watches.md"
+	ticks          = "docs/guides/ticks.md"
 	trouble        = "docs/guides/troubleshooting.md"
+	upgrades       = "docs/guides/upgrades.md"
 )
 
 // The pages of each test, which fails if it leaves out an unmarked block.
 var (
 	readmePages = []string{readme, firstSteps}
-	hostPages   = []string{inFront, monitoring, doctor, shardedWatches, trouble, authentication, deploying, kubelets}
+	hostPages   = []string{inFront, monitoring, doctor, shardedWatches, trouble, auditing, authentication, ticks, kubelets}
 	benchPages  = []string{benchmarking}
-	chartPages  = []string{install, pointingPods, directClients, runbook}
+	chartPages  = []string{install, upgrades, pointingPods, directClients, runbook}
 )
 
 func TestEveryGuideWithCommandsHasATest(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 
 const (
 	installGuide = "docs/guides/install.md"
+	upgradeGuide = "docs/guides/upgrades.md"
 	routingGuide = "docs/guides/pods.md"
 	directGuide  = "docs/guides/direct-clients.md"
 )
@@ -35,8 +36,13 @@ func TestGuides(t *testing.T) {
 	follow(t, routingGuide, "patch deployment/reader")
 	awaitReader(t, "mirror")
 
-	for _, change := range []string{"mirror=", "topology=sharded", "rollout status deployment/weir-proxy", "--reset-then-reuse-values"} {
-		follow(t, installGuide, change)
+	for _, change := range []struct{ page, fragment string }{
+		{installGuide, "mirror="},
+		{installGuide, "topology=sharded"},
+		{installGuide, "rollout status deployment/weir-proxy"},
+		{upgradeGuide, "--reset-then-reuse-values"},
+	} {
+		follow(t, change.page, change.fragment)
 		awaitSettled(t)
 		sh(t, "kubectl --namespace shop rollout restart deployment/reader")
 		awaitReader(t, "mirror")

@@ -1,4 +1,4 @@
-//! The stall when a shard node or a zone is lost: "Failures" in `docs/guides/deploy.md`.
+//! The stall when a shard node or a zone is lost: "Failures" in `docs/guides/high-availability.md`.
 
 use std::time::Duration;
 

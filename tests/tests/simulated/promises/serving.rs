@@ -1,4 +1,4 @@
-//! When `/readyz?serving` fails: its row in `docs/guides/deploy.md`.
+//! When `/readyz?serving` fails: its row in `docs/guides/high-availability.md`.
 
 use std::time::Duration;
 
