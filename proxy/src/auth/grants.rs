@@ -15,9 +15,6 @@
 //! aggregated ClusterRole has no rules for a moment whenever it is applied. A certificate that is no longer
 //! valid counts as a denial. A 401 for a passed request ends no watch, since it may come from a pod or an
 //! aggregated API. A user with many tokens gets a turn for each token, and can lengthen the round.
-//!
-//! A third of `--recheck-limit` is the interval if that is shorter than `--recheck-interval`. A 401 for a
-//! review ends all watches of that credential at once.
 
 mod change;
 mod early_reviews;
