@@ -1,4 +1,4 @@
-// Clients in five languages as routed pods. docs/guides/pods.md has the results.
+// Clients in five languages as routed pods. docs/reference/routed-pods.md has the results.
 
 package nodes
 
