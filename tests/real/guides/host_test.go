@@ -60,8 +60,8 @@ func followTroubleshooting(t *testing.T, r *reader) {
 	if len(shown) != 3 {
 		t.Fatalf("%s shows %d outputs, want 3", trouble, len(shown))
 	}
-	// A new process, so that `weir status` counts only this page's requests. The page begins with --mirror.
-	r.startServer(strings.Replace(r.find(inFront, "--write-kubeconfig").Script, "--preload", "--mirror", 1))
+	// A new process, so that `weir status` counts only this page's requests.
+	r.run(trouble, "--mirror pods --write-kubeconfig")
 	assertContains(t, r.run(trouble, "get --raw"), shown[0][1])
 	wait.Eventually(t, "the page's section in `weir status`", patience, func() error {
 		if out := r.run(trouble, "weir status"); !strings.Contains(out, shown[1][1]) {
@@ -69,7 +69,7 @@ func followTroubleshooting(t *testing.T, r *reader) {
 		}
 		return nil
 	})
-	r.run(trouble, "weir serve")
+	r.run(trouble, "--mirror pods,configmaps")
 	assertContains(t, assertFromMirror(t, r.server, "configmaps", func() string { return r.run(trouble, "get --raw") }), shown[2][1])
 }
 
