@@ -35,8 +35,9 @@ pub(crate) struct RouteArguments {
     /// pod templates routed.
     #[arg(short, long, value_name = "FILE", required = true)]
     filename: Vec<PathBuf>,
-    /// Treat every namespace as if its label weir.dev/route had this value. A pod template's own label wins.
-    #[arg(long)]
+    /// Treat every namespace as if its label weir.dev/route had this value: preferred or required. A pod
+    /// template's own label wins.
+    #[arg(long, hide_possible_values = true)]
     mode: Option<Mode>,
     /// Namespace of the objects that name none. Defaults to that of the kubeconfig's context.
     #[arg(short, long, value_name = "NAME")]

@@ -60,7 +60,10 @@ struct FlagReference {
 impl FlagReference {
     /// Adds the subcommands in the help of `parent`, recursively.
     fn add_subcommands(&mut self, parent: &str, parent_help: &[Entry]) {
-        for subcommand in parent_help.iter().filter(|entry| entry.is_subcommand()) {
+        let mut subcommands: Vec<_> = parent_help.iter().filter(|entry| entry.is_subcommand()).collect();
+        // The doctor takes the flags of other commands, so it comes last and links to their tables.
+        subcommands.sort_by_key(|subcommand| subcommand.name == "doctor");
+        for subcommand in subcommands {
             let command = format!("{parent} {}", subcommand.name);
             let description = cell(&subcommand.description);
             self.index += &format!("| [`{command}`](#{}) | {description} |\n", anchor(&command));
