@@ -32,7 +32,10 @@ type Member struct {
 	target  target
 	caches  map[*progress]bool
 	onOpen  []func(Slots)
+	onWake  []func(Wake)
 	table   members // as last read
+	// unsentWake goes out with the next heartbeat.
+	unsentWake Wake
 	// isReady outlasts a membership that the member has lost.
 	isReady bool
 	// hasEnded is set when Run returns.
@@ -233,6 +236,7 @@ func (m *Member) openSynced() {
 		}
 	}
 	m.open = m.open.union(opened)
+	m.wakeAfterOpening(opened)
 	callbacks := slices.Clone(m.onOpen)
 	m.mu.Unlock()
 	if opened.Len() > 0 {

@@ -102,6 +102,9 @@ func (l *loop) step(ctx context.Context, isShuttingDown bool) error {
 		l.finished = l.finished || (isShuttingDown || l.result != nil) && !l.isJoined()
 		return err
 	}
+	if read != nil {
+		l.receiveWakes(read)
+	}
 	wasWaiting := l.isWaiting
 	d := l.decide(read, isShuttingDown)
 	if l.isWaiting && !wasWaiting {
@@ -184,8 +187,10 @@ func (l *loop) patch(ctx context.Context, read *lease, d decision) error {
 	defer cancel()
 	l.heartbeat++
 	sent := l.now()
-	response, err := l.leases.Patch(ctx, l.group, types.JSONPatchType, read.patch(l.Name(), l.heartbeat, d), metav1.PatchOptions{})
+	next := beat{l.heartbeat, l.takeWake()}
+	response, err := l.leases.Patch(ctx, l.group, types.JSONPatchType, read.patch(l.Name(), next, d), metav1.PatchOptions{})
 	if err != nil {
+		l.addWake(next.wake)
 		return err
 	}
 	written, err := parseLease(response.ObjectMeta)

@@ -43,6 +43,7 @@ type testMember struct {
 	*Member
 	group                          *testGroup
 	isCut, isRefused, losesChanges atomic.Bool
+	refusesPatches                 atomic.Bool
 	gets, patches                  atomic.Int64
 	exited                         atomic.Bool
 	election                       *election.Lock
@@ -86,7 +87,9 @@ func (m *testMember) Create(_ context.Context, l *coordinationv1.Lease, _ metav1
 
 func (m *testMember) Patch(_ context.Context, name string, _ types.PatchType, body []byte, _ metav1.PatchOptions, _ ...string) (*coordinationv1.Lease, error) {
 	g := m.group
-	m.patches.Add(1)
+	if m.patches.Add(1); m.refusesPatches.Load() {
+		return nil, apierrors.NewServiceUnavailable("no")
+	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.stored == nil {

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"strconv"
 	"strings"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -105,12 +104,12 @@ var pointerEscapes = strings.NewReplacer("~", "~0", "/", "~1")
 func annotationPath(key string) string { return "/metadata/annotations/" + pointerEscapes.Replace(key) }
 
 // patch returns the write for a decision. It applies only to this Lease with this table.
-func (l *lease) patch(name string, heartbeat uint64, d decision) []byte {
+func (l *lease) patch(name string, heartbeat beat, d decision) []byte {
 	own := annotationPath(heartbeatPrefix + name)
 	operations := []operation{
 		{"op": "test", "path": "/metadata/uid", "value": l.uid},
 		{"op": "test", "path": annotationPath(tableAnnotation), "value": l.annotations[tableAnnotation]},
-		{"op": "add", "path": own, "value": strconv.FormatUint(heartbeat, 10)},
+		{"op": "add", "path": own, "value": heartbeat.String()},
 	}
 	for _, evicted := range d.evicted {
 		path := annotationPath(heartbeatPrefix + evicted)

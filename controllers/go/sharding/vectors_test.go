@@ -34,6 +34,11 @@ type vectors struct {
 		Count          int
 	}
 	BadTables []struct{ Table, Error string }
+	Wakes     []struct {
+		Name, Last, Current string
+		Slots               Slots
+		Since               int64
+	}
 	Decisions []struct {
 		Name  string
 		State struct {
@@ -64,7 +69,7 @@ func readVectors(t *testing.T) (v vectors) {
 	text, err := os.ReadFile("../../vectors.json")
 	must(t, err)
 	must(t, json.Unmarshal(text, &v))
-	if min(len(v.Slots), len(v.Sets), len(v.BadTables), len(v.Decisions)) == 0 {
+	if min(len(v.Slots), len(v.Sets), len(v.BadTables), len(v.Wakes), len(v.Decisions)) == 0 {
 		t.Fatal("a section of the vectors is empty")
 	}
 	return v
@@ -88,6 +93,14 @@ func TestVectorsOfSlotsAndTables(t *testing.T) {
 		_, err := parseLease(metav1.ObjectMeta{Annotations: map[string]string{tableAnnotation: c.Table}})
 		if err == nil || !strings.Contains(err.Error(), c.Error) {
 			t.Errorf("%s: got %v, want %q", c.Table, err, c.Error)
+		}
+	}
+}
+
+func TestVectorsOfWakes(t *testing.T) {
+	for _, c := range readVectors(t).Wakes {
+		if got := wakeBetween(c.Last, c.Current, time.Unix(10_000, 0)); got != (Wake{c.Slots, c.Since}) {
+			t.Errorf("%s: got %v since %d", c.Name, got.slots, got.since)
 		}
 	}
 }
@@ -131,7 +144,7 @@ func TestVectorsOfDecisions(t *testing.T) {
 		}
 		if c.Want.Patch != nil {
 			var patch any
-			must(t, json.Unmarshal(l.patch("b", 42, d), &patch))
+			must(t, json.Unmarshal(l.patch("b", beat{count: 42}, d), &patch))
 			if !reflect.DeepEqual(patch, c.Want.Patch) {
 				t.Errorf("%s:\n got %v\nwant %v", c.Name, patch, c.Want.Patch)
 			}

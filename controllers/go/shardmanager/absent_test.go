@@ -1,24 +1,19 @@
-// Checks that no request is dropped for good: not for a missing name, and not for an object that was created again.
+// Checks that no request for a missing name is dropped for good.
 
 package shardmanager
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strconv"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 	clocktesting "k8s.io/utils/clock/testing"
 	"sigs.k8s.io/controller-runtime/pkg/cache"
-	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/event"
 	"sigs.k8s.io/controller-runtime/pkg/handler"
 	"sigs.k8s.io/controller-runtime/pkg/manager"
@@ -112,13 +107,13 @@ func TestRequestThatPredicatesWouldNotRepeatWaitsForItsSlot(t *testing.T) {
 }
 
 func TestWaitingRequestsAreBounded(t *testing.T) {
-	var waiting waitingRequests
+	var waiting requestSet
 	request := func(i int) reconcile.Request { return reconcile.Request{NamespacedName: key(strconv.Itoa(i))} }
-	for i := range 2*waitingGeneration + 1 {
+	for i := range 2*requestGeneration + 1 {
 		waiting.add(request(i))
 	}
-	waiting.remove(request(waitingGeneration))
-	if all := waiting.all(); len(all) != waitingGeneration || slices.Contains(all, request(0)) {
+	waiting.remove(request(requestGeneration))
+	if all := waiting.all(); len(all) != requestGeneration || slices.Contains(all, request(0)) {
 		t.Errorf("%d requests wait", len(all))
 	}
 }
@@ -159,75 +154,5 @@ func TestWholeCachesDoNotCleanUpAnotherMembersObject(t *testing.T) {
 	r.awaitSeen("gone", "last")
 	if seen := slices.Concat(r.recorded("deleted"), r.recorded("gone")); slices.Contains(seen, name) {
 		t.Errorf("the member has cleaned up %v", seen)
-	}
-}
-
-func TestObjectThatIsCreatedAgainWaitsForItsPredecessorsChild(t *testing.T) {
-	t.Parallel()
-	child := func() *corev1.Secret {
-		return &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "ops", Name: "theirs"}}
-	}
-	get := func(ctx context.Context, r *rig) { _ = r.manager.GetClient().Get(ctx, key("theirs"), child()) }
-	list := func(ctx context.Context, r *rig) { r.listed(ctx, &corev1.SecretList{}) }
-	uncached := manager.Options{Client: client.Options{Cache: &client.CacheOptions{DisableFor: []client.Object{secret}}}}
-	for name, c := range map[string]struct {
-		options manager.Options
-		meet    func(context.Context, *rig)
-	}{
-		"Get":              {meet: get},
-		"Get of the cache": {meet: func(ctx context.Context, r *rig) { _ = r.manager.GetCache().Get(ctx, key("theirs"), child()) }},
-		"uncached Get":     {uncached, get},
-		"uncached List":    {uncached, list},
-		"Create":           {meet: func(ctx context.Context, r *rig) { _ = r.manager.GetClient().Create(ctx, child()) }},
-		"Patch": {meet: func(ctx context.Context, r *rig) {
-			_ = r.manager.GetClient().Patch(ctx, child(), client.RawPatch(types.MergePatchType, []byte("{}")))
-		}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			r := twoPods(t, c.options)
-			r.put("Pod", "theirs", ours)
-			r.edit("Pod", "theirs", func(o *metav1.PartialObjectMetadata) { o.CreationTimestamp = metav1.Now() })
-			var isGone atomic.Bool
-			r.complete(r.pods().Owns(secret), r.recorder("", func(ctx context.Context, request reconcile.Request) {
-				r.record(fmt.Sprint("gone=", isGone.Load()), request.Name)
-				c.meet(ctx, r)
-			}))
-			r.start()
-			// The events of the start cause at most three calls.
-			r.await("repeated calls", func() bool {
-				return len(slices.DeleteFunc(r.recorded(""), func(name string) bool { return name != "theirs" })) > 3
-			})
-			isGone.Store(true)
-			r.remove("Secret", "theirs")
-			r.awaitSeen("gone=true", "theirs")
-		})
-	}
-}
-
-func TestOnlyAPredecessorsChildChangesTheResult(t *testing.T) {
-	object := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "ops", Name: "a", UID: "new"}}
-	terminal := reconcile.TerminalError(errors.New("owned by another"))
-	for _, c := range []struct {
-		namespace, kind, name string
-		uid                   types.UID
-		returned, want        time.Duration
-	}{
-		{"ops", "Pod", "a", "old", 0, maxRepeatDelay},
-		{"ops", "Pod", "a", "old", time.Hour, maxRepeatDelay},
-		{"ops", "Pod", "a", "old", time.Second, time.Second},
-		{"ops", "Pod", "a", "new", 0, 0},
-		{"ops", "Pod", "b", "old", 0, 0},
-		{"ops", "Service", "a", "old", 0, 0},
-		{"other", "Pod", "a", "old", 0, 0},
-	} {
-		admitted := &admission{kind: &kind{gvk: corev1.SchemeGroupVersion.WithKind("Pod")}, object: object}
-		owner := metav1.OwnerReference{APIVersion: "v1", Kind: c.kind, Name: c.name, UID: c.uid, Controller: new(true)}
-		admitted.meet(&metav1.ObjectMeta{Namespace: c.namespace, OwnerReferences: []metav1.OwnerReference{owner}})
-		if result, err := admitted.repeatIfNeeded(reconcile.Result{RequeueAfter: c.returned}, nil); result.RequeueAfter != c.want || err != nil {
-			t.Errorf("%+v: got %+v, %v", c, result, err)
-		}
-		if _, err := admitted.repeatIfNeeded(reconcile.Result{}, terminal); err == nil || errors.Is(err, terminal) != (c.want == 0) {
-			t.Errorf("%+v: a terminal error has become %v", c, err)
-		}
 	}
 }

@@ -122,9 +122,7 @@ func (c *shardedCache) Get(ctx context.Context, key client.ObjectKey, out client
 	if err != nil {
 		return err
 	}
-	if admitted != nil && k.key == sharding.Owned {
-		admitted.meet(found)
-	} else if admitted != nil && admitted.kind == k && isSuccessor(found, admitted.object) {
+	if admitted != nil && admitted.kind == k && isSuccessor(found, admitted.object) {
 		return apierrors.NewConflict(schema.GroupResource{Group: f.gvk.Group, Resource: f.gvk.Kind}, key.Name,
 			errors.New("it was created again during this reconcile, and may belong to another replica"))
 	}

@@ -162,7 +162,7 @@ func (h tombstoneHandler) OnAdd(item any, isInInitialList bool) {
 }
 
 func (h tombstoneHandler) OnUpdate(old, item any) {
-	h.noteChild(old)
+	h.noteChange(old)
 	h.noteChild(item)
 	h.next.OnUpdate(old, item)
 }
@@ -171,13 +171,24 @@ func (h tombstoneHandler) OnDelete(item any) {
 	last := objectOf(item)
 	if last != nil && h.isPrimary() {
 		h.cache.group.bury(h.kind, client.ObjectKeyFromObject(last), last.GetUID())
+		// The events of its children may have come first, while the object was still cached.
+		h.cache.group.lookForSuccessor(h.kind, client.ObjectKeyFromObject(last), last.GetUID())
 	}
-	h.noteChild(last)
+	h.noteChange(last)
 	h.next.OnDelete(item)
 }
 
 func (h tombstoneHandler) noteChild(item any) {
 	if child, hasMetadata := item.(metav1.Object); hasMetadata && !h.isPrimary() {
 		h.cache.buryOwner(child)
+	}
+}
+
+// noteChange is noteChild for an event that the owner's successor may wait for. Every member gets those of an undeclared kind.
+func (h tombstoneHandler) noteChange(item any) {
+	if child, hasMetadata := item.(metav1.Object); hasMetadata && !h.isPrimary() {
+		if k, key := h.cache.buryOwner(child); k != nil && h.kind != nil {
+			h.cache.group.lookForSuccessor(k, key, metav1.GetControllerOfNoCopy(child).UID)
+		}
 	}
 }

@@ -63,6 +63,8 @@ type Group struct {
 	// election is set with the cache. The manager may not use it.
 	election  *election.Lock
 	readyOnce sync.Once
+	// freedNames starts the search for successors at its first call.
+	freedNames func() freedNames
 
 	// bindMu makes sure that a handler and a source of one controller meet, whichever starts first.
 	bindMu  sync.Mutex
@@ -87,7 +89,7 @@ type kind struct {
 	key       sharding.Key
 	gvk       schema.GroupVersionKind
 	informers []*partInformer
-	gates     int
+	gates     []*gate
 	// hasOnlyChildren is set by [OnlyChildren].
 	hasOnlyChildren bool
 	// isReferenced is set when a sharded controller watches the kind other than by For or Owns.
@@ -136,6 +138,7 @@ func New(config *rest.Config, name string, options ...Option) (*Group, error) {
 	g.logger = log.Log.WithName("sharding")
 	g.stopping, g.stop = context.WithCancel(context.Background())
 	g.failed, g.fail = context.WithCancelCause(context.Background())
+	g.freedNames = sync.OnceValue(g.findSuccessors)
 	for _, option := range options {
 		option(g)
 	}
@@ -180,7 +183,7 @@ func (g *Group) Ready(request *http.Request) error {
 }
 
 // Options returns the manager's options with a cache that shards the declared kinds. Cache.NewInformer, if set, still
-// builds the informers of all other kinds, and NewClient the client, which the group wraps.
+// builds the informers of all other kinds.
 //
 // Leader election stays, for work that must run once in the cluster, and also keeps the group apart from an unsharded
 // release of the program. Set RetryPeriod and LeaderElectionResourceLockInterface before this call.
@@ -194,7 +197,6 @@ func (g *Group) Options(options manager.Options) manager.Options {
 	if options.Logger.GetSink() != nil {
 		g.logger = options.Logger.WithName("sharding")
 	}
-	options.NewClient = g.newClient(options.NewClient)
 	reads := options.Client.Cache
 	g.electsLeader = options.LeaderElection
 	lock, lockErr := g.wrapElection(&options)

@@ -64,6 +64,9 @@ type rig struct {
 
 	mu        sync.Mutex
 	lease     coordinationv1.Lease
+	beats     int                             // of the other member, which renews before each get
+	wake      string                          // the end of its next heartbeat
+	patches   []string                        // of the Lease, if they were applied
 	writes    []*metav1.PartialObjectMetadata // a write's revision is its position, from 1
 	forbidden string                          // "list pods", for example
 	requests  []string                        // like forbidden
@@ -220,8 +223,6 @@ func (r *rig) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 		}})
 	case kind == "" || query.Has("sendInitialEvents"):
 		w.WriteHeader(http.StatusBadRequest)
-	case request.Method == http.MethodPost:
-		w.WriteHeader(http.StatusConflict) // every name is taken
 	case !r.allows(resource, name, request):
 		w.WriteHeader(http.StatusForbidden)
 	case name != "":
@@ -267,7 +268,11 @@ func (r *rig) serveLease(request *http.Request) *coordinationv1.Lease {
 	body, _ := io.ReadAll(request.Body)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.lease.Annotations["heartbeat.weir.dev/other"] = strconv.FormatInt(time.Now().Unix(), 10)
+	if request.Method == http.MethodGet {
+		r.beats++
+		r.lease.Annotations["heartbeat.weir.dev/other"] = strconv.Itoa(r.beats) + r.wake
+		r.wake = ""
+	}
 	if request.Method == http.MethodPatch {
 		stored, _ := json.Marshal(r.lease)
 		patch, err := jsonpatch.DecodePatch(body)
@@ -277,6 +282,7 @@ func (r *rig) serveLease(request *http.Request) *coordinationv1.Lease {
 		if errors.Is(err, jsonpatch.ErrTestFailed) {
 			return nil
 		}
+		r.patches = append(r.patches, string(body))
 		r.lease = coordinationv1.Lease{}
 		if err != nil || json.Unmarshal(stored, &r.lease) != nil {
 			r.t.Errorf("cannot apply %s: %v", body, err)
