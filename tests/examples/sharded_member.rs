@@ -65,7 +65,7 @@ async fn main() -> anyhow::Result<()> {
     let object_api = Api::<ConfigMap>::namespaced(client.clone(), namespace);
     let child_api = Api::<Secret>::namespaced(client, namespace);
     let (objects, object_triggers) = member.primary(object_api.clone(), watcher::Config::default())?;
-    let (children, child_triggers) = member.owned(child_api.clone(), watcher::Config::default())?;
+    let (children, child_triggers) = member.controlled(child_api.clone(), watcher::Config::default())?;
     let context =
         Arc::new(Context { object_api, child_api, objects: objects.clone(), children, holds: holds.into() });
     let controller = Controller::for_stream(object_triggers, objects)

@@ -20,8 +20,10 @@ use crate::health::{self, Polls, status_code};
 use crate::key::Key;
 use crate::ownership::{CacheId, Ownership, Target};
 use crate::selector::{Selecting, is_refusal};
-use crate::slots::Slots;
+use crate::slots::{Slots, slot_of};
+use crate::successors::{Name, Successors, Suspects};
 use crate::triggers::Triggers;
+use crate::wake::Wake;
 
 /// Triggers that the controller has not taken yet. They share their objects with the store. With more, the cache waits.
 const TRIGGER_BUFFER: usize = 1024;
@@ -45,6 +47,8 @@ pub(crate) struct Cache<K: Resource<DynamicType = ()> + Clone + 'static> {
     /// The first error since a watch last worked.
     failing_since: Option<Instant>,
     has_reported_owner: bool,
+    /// Stays empty unless the kind is primary.
+    suspects: Arc<Suspects>,
 }
 
 impl<K> Cache<K>
@@ -60,11 +64,10 @@ where
         // Any other list may come from a cache that lacks the last owner's writes.
         config.list_semantic = ListSemantic::MostRecent;
         config.initial_list_strategy = InitialListStrategy::ListWatch;
-        let primary_version = (key == Key::Primary).then(|| K::api_version(&()).into_owned());
-        let id = ownership.add_cache(K::kind(&()).into_owned(), primary_version);
-        if key == Key::Owned {
-            ownership.children.declare(qualified_kind::<K>());
-        }
+        let suspects = Arc::new(Suspects::default());
+        let primary =
+            (key == Key::Primary).then(|| (K::api_version(&()).into_owned(), Arc::clone(&suspects)));
+        let id = ownership.add_cache(K::kind(&()).into_owned(), primary);
         let openings = Arc::clone(&ownership.openings);
         let changed = ownership.subscribe();
         let writer = Writer::<K>::new(());
@@ -84,6 +87,7 @@ where
             changed,
             failing_since: None,
             has_reported_owner: false,
+            suspects,
         };
         (cache, Triggers { receiver, polls, key, openings })
     }
@@ -94,21 +98,31 @@ where
             self.triggers.clone(),
             Weak::clone(&self.polls),
         );
+        let successors = Successors {
+            ownership: Arc::clone(&self.ownership),
+            suspects: Arc::clone(&self.suspects),
+            api: self.api.clone(),
+            store: self.store.clone(),
+        };
         let follow = async {
             loop {
                 let target = self.ownership.target();
                 self.follow(target).await;
             }
         };
-        tokio::join!(reader, follow);
+        tokio::join!(reader, successors.run(), follow);
     }
 
     /// Lists and watches the target's slots. Returns when they change, or when a new list is needed.
     async fn follow(&mut self, target: Target) {
-        let selector = target.slots.selector(self.key.field());
+        let selector = self.key.field().map(|field| target.slots.selector(field));
         let path = self.api.resource_url().to_owned();
-        let selecting =
-            Selecting::new(self.api.clone().into_client(), path, &selector, self.ownership.times.poll);
+        let selecting = Selecting::new(
+            self.api.clone().into_client(),
+            path,
+            selector.as_deref(),
+            self.ownership.times.poll,
+        );
         let mut events = if target.slots.is_empty() {
             self.failing_since = None;
             stream::iter([Ok(Event::Init), Ok(Event::InitDone)]).chain(stream::pending()).boxed()
@@ -138,8 +152,8 @@ where
             };
             match event {
                 None => {
-                    let opened = self.ownership.take_opened(self.id);
-                    self.enqueue(opened).await;
+                    self.enqueue(self.ownership.take_opened(self.id), self.ownership.take_woken(self.id))
+                        .await
                 }
                 Some(Ok(event)) => {
                     if !matches!(event, Event::Init | Event::InitApply(_)) {
@@ -202,18 +216,20 @@ where
     /// `owns_stream` follows every owner reference, but only the controlling owner's member is sure to see the child.
     /// This is no reason to leave: whoever may edit a child could then stop the group.
     fn report_other_owner(&mut self, child: &K) {
-        if self.key == Key::Primary || self.has_reported_owner {
+        if self.key != Key::Controlled || self.has_reported_owner {
             return;
         }
         let mut others =
             child.meta().owner_references.iter().flatten().filter(|owner| owner.controller != Some(true));
-        if let Some(owner) = others.find(|owner| self.ownership.is_primary(&owner.api_version, &owner.kind)) {
+        if let Some(owner) =
+            others.find(|owner| !self.ownership.suspects(&owner.api_version, &owner.kind).is_empty())
+        {
             self.has_reported_owner = true;
             tracing::error!(
                 child = ?ObjectRef::from_obj(child).to_string(),
                 owner = ?owner.name,
                 "an owner that is not the controller misses its child; set `controller: true` in the reference, or \
-                 watch the kind with `owns` and do not declare it as owned"
+                 declare the kind with `owned`"
             );
         }
     }
@@ -222,9 +238,9 @@ where
         if let Event::InitApply(object) | Event::Apply(object) = &event {
             self.report_other_owner(object);
         }
-        let is_held = |object: &K| target.slots.has(self.key.slot(object));
+        let is_held = |object: &K| self.key.is_in(target.slots, object);
         let (object, exists) = match event {
-            Event::InitApply(object) if !is_held(&object) => return self.ownership.count_dropped(),
+            Event::InitApply(object) if !is_held(&object) => return self.count_dropped(),
             Event::InitApply(_) | Event::Init => return self.writer.apply_watcher_event(&event),
             Event::InitDone => return self.replace(target).await,
             Event::Apply(object) => {
@@ -236,12 +252,17 @@ where
         let reference = ObjectRef::from_obj(&object);
         let old = self.store.get(&reference);
         if !exists && old.is_none() {
-            return self.ownership.count_dropped();
+            return self.count_dropped();
         }
         self.writer.apply_watcher_event(&if exists { Event::Apply(object) } else { Event::Delete(object) });
         let new = self.store.get(&reference);
-        self.count_child(old.as_deref(), new.as_deref());
         self.trigger(old, new, self.ownership.open_slots()).await;
+    }
+
+    fn count_dropped(&self) {
+        if self.key.field().is_some() {
+            self.ownership.count_dropped();
+        }
     }
 
     /// Puts the list into the store, and only then triggers the objects that it changed.
@@ -260,9 +281,6 @@ where
             }
         }
         changes.extend(before.into_values().map(|old| (Some(old), None)));
-        for (old, new) in &changes {
-            self.count_child(old.as_deref(), new.as_deref());
-        }
         let open = self.ownership.open_slots();
         self.ownership.confirm(self.id, target);
         for (old, new) in changes {
@@ -270,30 +288,50 @@ where
         }
     }
 
-    fn count_child(&self, old: Option<&K>, new: Option<&K>) {
-        if self.key == Key::Owned {
-            let owner = |child| self.key.uid::<K>(child);
-            self.ownership.children.change(&qualified_kind::<K>(), old.map(owner), new.map(owner));
-        }
-    }
-
     /// Reports a change of the store. A slot that was not open after the change has all its objects enqueued later.
     async fn trigger(&self, old: Option<Arc<K>>, new: Option<Arc<K>>, open: Slots) {
-        let new_uid = new.as_deref().map(|new| self.key.uid(new));
+        let is_kept =
+            |uid: &str| new.as_deref().is_some_and(|new| self.key.uids(new).any(|kept| kept == uid));
+        let has_lost_uid = old.as_deref().is_some_and(|old| !self.key.uids(old).all(is_kept));
+        if let Some(old) = old.as_deref().filter(|_| self.key != Key::Primary || has_lost_uid) {
+            self.note_suspects(old, open);
+        }
         // An owner must hear of a child that it has lost.
-        let lost = old.filter(|old| self.key == Key::Owned && new_uid != Some(self.key.uid(&**old)));
+        let lost = old.filter(|_| self.key != Key::Primary && has_lost_uid);
         for object in [lost, new].into_iter().flatten() {
-            if open.has(self.key.slot(&*object)) {
+            if self.key.is_in(open, &*object) {
                 // The program may have dropped the triggers.
                 let _ = self.triggers.send(object).await;
             }
         }
     }
 
-    async fn enqueue(&self, opened: Slots) {
-        if self.key == Key::Primary && !opened.is_empty() {
+    /// Notes the name of a deleted primary object, or the names of a child's owners. A slot that is not open is left to
+    /// the wake that follows its opening.
+    fn note_suspects(&self, object: &K, open: Slots) {
+        let metadata = object.meta();
+        let note = |api_version: &str, kind: &str, name: &str| {
+            for suspects in self.ownership.suspects(api_version, kind) {
+                let name = Name { namespace: metadata.namespace.clone(), name: name.to_owned() };
+                suspects.add(name, &self.ownership);
+            }
+        };
+        if self.key != Key::Primary {
+            for owner in
+                metadata.owner_references.iter().flatten().filter(|owner| open.has(slot_of(&owner.uid)))
+            {
+                note(&owner.api_version, &owner.kind, &owner.name);
+            }
+        } else if self.key.is_in(open, object) {
+            note(&K::api_version(&()), &K::kind(&()), metadata.name.as_deref().unwrap_or_default());
+        }
+    }
+
+    async fn enqueue(&self, opened: Slots, woken: Wake) {
+        if self.key == Key::Primary && !opened.union(woken.slots).is_empty() {
             for object in self.store.state() {
-                self.trigger(None, Some(object), opened).await;
+                let slots = if woken.has(object.meta()) { woken.slots } else { opened };
+                self.trigger(None, Some(object), slots).await;
             }
         }
     }

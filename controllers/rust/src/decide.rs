@@ -2,10 +2,11 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use crate::slots::{SLOT_COUNT, Slots};
 use crate::table::{Change, Entry, Lease, Members, free_slots};
+use crate::wake::Wake;
 
 pub(crate) const PAST_DEADLINE: &str = "no patch of the Lease succeeded before the deadline";
 
@@ -82,6 +83,15 @@ struct Heartbeat {
 }
 
 impl Observations {
+    /// The wakes in a Lease that has not been observed yet.
+    pub(crate) fn new_wakes(&self, lease: &Lease, now: SystemTime) -> Wake {
+        let of_member = |name: &String| {
+            let last = self.heartbeats.get(name).and_then(|last| last.value.as_deref()).unwrap_or_default();
+            Wake::between(last, lease.heartbeat(name).map_or("", String::as_str), now)
+        };
+        lease.members.keys().map(of_member).fold(Wake::default(), Wake::union)
+    }
+
     /// Must be given a time after the response, so that no age is overestimated.
     pub(crate) fn observe(&mut self, lease: &Lease, now: Duration) {
         if self.uid != lease.metadata.uid {

@@ -13,6 +13,7 @@ use crate::decide::{Action, PAST_DEADLINE};
 use crate::error::Error;
 use crate::ownership::Ownership;
 use crate::table::{Change, Lease, Metadata, new_lease};
+use crate::wake::Beat;
 
 const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 const DRY_RUN: &str = "?dryRun=All";
@@ -180,7 +181,9 @@ impl LeaseLoop {
         self.heartbeat += 1;
         let name = self.ownership.name();
         let sent = self.ownership.now();
-        let response = self.api.patch("", &lease.patch(name, self.heartbeat, change)).await?;
+        let beat = Beat { count: self.heartbeat, wake: self.ownership.take_unsent_wake() };
+        let response = self.api.patch("", &lease.patch(name, beat, change)).await;
+        let response = response.inspect_err(|_| self.ownership.send_wake(beat.wake))?;
         let written = match self.api.parse(response) {
             Ok(written) => written,
             Err(error) => return Ok(Step::Aborted(error)),

@@ -31,7 +31,6 @@
 //! ```
 
 mod cache;
-mod children;
 mod controller;
 mod decide;
 mod error;
@@ -42,10 +41,12 @@ mod member;
 mod ownership;
 mod selector;
 mod slots;
+mod successors;
 mod table;
 #[cfg(test)]
 mod tests;
 mod triggers;
+mod wake;
 
 pub use error::Error;
 pub use member::{Member, Options, join, join_with};

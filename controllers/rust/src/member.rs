@@ -5,11 +5,9 @@ use std::collections::HashMap;
 use std::fmt::{self, Debug};
 use std::pin::pin;
 use std::sync::{Arc, Weak};
-use std::time::SystemTime;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, FusedFuture, try_join_all};
-use kube::api::ObjectMeta;
 use kube::{Api, Client, Config, Resource};
 use kube_runtime::controller::Action;
 use kube_runtime::reflector::{ObjectRef, Store};
@@ -25,6 +23,7 @@ use crate::health::{Polls, check_access};
 use crate::key::Key;
 use crate::lease::{Exit, LeaseApi, LeaseLoop, cancel_before_deadline, enforce_deadline, exit_process};
 use crate::ownership::{GateGuard, Ownership, Status};
+use crate::slots::slot_of;
 use crate::table::new_name;
 use crate::triggers::Triggers;
 
@@ -94,7 +93,7 @@ struct Primary {
 /// The declarations that come before `run`.
 #[derive(Default)]
 struct SetUp {
-    keys: HashMap<String, Key>,
+    is_primary: HashMap<String, bool>,
     primaries: Vec<Primary>,
     /// The kind of each call of `gate`.
     gates: Vec<String>,
@@ -130,7 +129,7 @@ fn untriggered(kind: &str) -> Error {
 
 /// One replica's part in a group. Clones share it.
 ///
-/// Call [`primary`](Self::primary) and [`owned`](Self::owned), then [`run_controller`](Self::run_controller). The
+/// Call [`primary`](Self::primary), perhaps [`owned`](Self::owned), and then [`run_controller`](Self::run_controller). The
 /// crate's documentation has an example.
 ///
 /// The stores hold this member's part only. A reconcile may read its own object and that object's children from them.
@@ -185,15 +184,29 @@ impl Member {
         self.declare(Key::Primary, api, config)
     }
 
-    /// Declares a kind whose objects are cached with their controlling owner, or by their own uid without one.
+    /// Declares a kind whose objects are cached with each of their owners, and by their own uid if none is a controller.
     ///
-    /// It is for a reconciler that reads its children from the store. Otherwise `Controller::owns` needs less memory, and
-    /// also follows owners that are not controllers. Fails if the kind is also declared as primary.
+    /// It is for a reconciler that reads its children from the store. Otherwise `Controller::owns` needs less memory and
+    /// traffic. The member receives all objects, and keeps its part. Fails if the kind is also declared as primary.
     pub fn owned<K>(&self, api: Api<K>, config: watcher::Config) -> Result<(Store<K>, Triggers<K>), Error>
     where
         K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
     {
         self.declare(Key::Owned, api, config)
+    }
+
+    /// Like [`owned`](Self::owned), if the reconciled objects are the controlling owners of all their children.
+    ///
+    /// Through weir the member then also receives only its part. Any other owner may miss a child, which is logged.
+    pub fn controlled<K>(
+        &self,
+        api: Api<K>,
+        config: watcher::Config,
+    ) -> Result<(Store<K>, Triggers<K>), Error>
+    where
+        K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
+    {
+        self.declare(Key::Controlled, api, config)
     }
 
     fn declare<K>(
@@ -212,7 +225,8 @@ impl Member {
                 "{kind} is declared too late; declare every kind before `run`"
             )));
         }
-        if *set_up.keys.entry(qualified_kind::<K>()).or_insert(key) != key {
+        let is_primary = key == Key::Primary;
+        if *set_up.is_primary.entry(qualified_kind::<K>()).or_insert(is_primary) != is_primary {
             return Err(Error::SetUp(format!(
                 "{kind} is declared both primary and owned, but an object has one slot; declare it once, or run its \
                  controller in another group"
@@ -221,7 +235,7 @@ impl Member {
         set_up.access_checks.push(check_access(api.clone(), config.clone()).boxed());
         let (cache, triggers) = Cache::new(Arc::clone(&self.ownership), key, api, config);
         let store = cache.store.clone();
-        if key == Key::Primary {
+        if is_primary {
             let polls = Weak::clone(&cache.polls);
             set_up.primaries.push(Primary {
                 kind: qualified_kind::<K>(),
@@ -235,10 +249,6 @@ impl Member {
 
     /// Wraps a reconcile function for `Controller::run`. It is called only for objects in this member's open slots, and
     /// a slot does not move until its futures have ended. Other requests are dropped.
-    ///
-    /// If an object controls no child of some owned kind, `Action::await_change` becomes a requeue after the object's
-    /// age, from a second to an hour. It may be waiting for a child of a deleted object of its name to go, whose events
-    /// reach another member.
     ///
     /// If the member cannot renew, the futures are dropped. Work that a reconcile has spawned must stop with its future.
     ///
@@ -257,7 +267,7 @@ impl Member {
         let guard = GateGuard(Arc::clone(&self.ownership));
         move |object: Arc<K>, context: Arc<Ctx>| {
             // Admission must not wait for the first poll: the slot could move away and back in between.
-            let admitted = guard.admit(Key::Primary.slot(&*object));
+            let admitted = guard.admit(slot_of(object.meta().uid.as_deref().unwrap_or_default()));
             // The controller read the object before the admission, perhaps from the list before the claim.
             let reference = ObjectRef::from_obj(&*object);
             let mut cached = stores.iter().filter_map(|store| store.get(&reference));
@@ -265,21 +275,13 @@ impl Member {
             let (Some(mut admitted), Some(current)) = (admitted, current) else {
                 return std::future::ready(Ok(Action::await_change())).boxed();
             };
-            let metadata = ObjectMeta {
-                uid: current.meta().uid.clone(),
-                creation_timestamp: current.meta().creation_timestamp.clone(),
-                ..ObjectMeta::default()
-            };
-            let ownership = Arc::clone(&guard.0);
             let running = reconcile(current, context);
             async move {
                 tokio::select! {
                     biased;
                     // The object is enqueued when its slot opens again.
                     () = admitted.cancelled() => Ok(Action::await_change()),
-                    result = running => {
-                        result.map(|action| ownership.children.repeat_if_lacking(&metadata, action, SystemTime::now()))
-                    }
+                    result = running => result,
                 }
             }
             .boxed()

@@ -2,17 +2,18 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use crate::children::Children;
 use crate::decide::{Action, State, Times};
 use crate::error::Error;
 use crate::slots::{SLOT_COUNT, Slots};
+use crate::successors::Suspects;
 use crate::table::{Lease, Members, PLACEHOLDER, free_slots, new_name};
+use crate::wake::Wake;
 
 /// Describes a member and its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +32,7 @@ pub struct Status {
     pub draining: usize,
     /// The members of the group.
     pub members: usize,
-    /// The objects of other members that the server sent. It stays 0 if the server filters.
+    /// The objects of other members that the server sent although it was asked to filter.
     pub dropped: u64,
 }
 
@@ -53,26 +54,28 @@ struct Claim {
 #[derive(Default)]
 struct Progress {
     kind: String,
-    /// The apiVersion, if the kind is primary.
-    primary_version: Option<String>,
+    /// The apiVersion, and the names that may have successors, if the kind is primary.
+    primary: Option<(String, Arc<Suspects>)>,
     /// Of the last list that the store has shown.
     epoch: u64,
     /// Since that list.
     failure: Option<String>,
     /// Open slots whose objects the cache has yet to enqueue.
     opened: Slots,
+    /// Further objects that the cache has yet to enqueue.
+    woken: Wake,
 }
 
 #[derive(Clone, Copy)]
 pub(crate) struct CacheId(usize);
 
-/// Counts how often each slot has opened in this member.
+/// Counts how often each slot has opened in this member, or has been woken.
 #[derive(Debug)]
 pub(crate) struct Openings([AtomicU64; SLOT_COUNT]);
 
 impl Openings {
-    pub(crate) fn count(&self, slot: u8) -> u64 {
-        self.0[usize::from(slot)].load(Ordering::Relaxed)
+    pub(crate) fn count(&self, slots: Slots) -> u64 {
+        slots.iter().map(|slot| self.0[usize::from(slot)].load(Ordering::Relaxed)).sum()
     }
 
     fn record(&self, opened: Slots) {
@@ -93,6 +96,8 @@ struct Inner {
     caches: Vec<Progress>,
     /// As last read.
     table: Members,
+    /// Goes out with the next heartbeat.
+    unsent_wake: Wake,
     /// The reason for leaving, unless that is a shutdown.
     failure: Option<Error>,
     /// A gate was dropped, as it is when its controller ends or panics.
@@ -115,7 +120,16 @@ impl Inner {
         for cache in &mut self.caches {
             cache.opened = cache.opened.union(opened);
         }
+        // Nobody has seen the events of children while these slots moved.
+        if self.has_children() && !opened.is_empty() {
+            self.unsent_wake =
+                self.unsent_wake.union(Wake::recent(Slots::ALL.minus(opened), SystemTime::now()));
+        }
         opened
+    }
+
+    fn has_children(&self) -> bool {
+        self.caches.iter().any(|cache| cache.primary.is_none())
     }
 
     /// Names a cache that has kept a slot syncing for too long, or has not listed since the slots changed.
@@ -132,7 +146,6 @@ impl Inner {
 /// The state that the Lease's loop, the caches and the gate share.
 pub(crate) struct Ownership {
     pub(crate) times: Times,
-    pub(crate) children: Children,
     pub(crate) openings: Arc<Openings>,
     created: Instant,
     dropped: AtomicU64,
@@ -197,6 +210,7 @@ impl Ownership {
             claims: vec![Claim::default(); SLOT_COUNT],
             caches: Vec::new(),
             table: Members::new(),
+            unsent_wake: Wake::default(),
             failure: None,
             has_lost_gate: false,
             is_ready: false,
@@ -204,7 +218,6 @@ impl Ownership {
         let changed = watch::Sender::new(());
         Self {
             times,
-            children: Children::default(),
             openings: Arc::new(Openings([const { AtomicU64::new(0) }; SLOT_COUNT])),
             created: Instant::now(),
             dropped: AtomicU64::new(0),
@@ -340,6 +353,7 @@ impl Ownership {
             inner.state.leaving = true;
         }
         if let Some(lease) = lease {
+            self.receive_wakes(&mut inner, lease);
             inner.state.seen.observe(lease, now);
             inner.table.clone_from(&lease.members);
         }
@@ -353,6 +367,28 @@ impl Ownership {
             Action::Wait | Action::Create | Action::Finish | Action::Exit(_) => {}
         }
         decision.action
+    }
+
+    fn receive_wakes(&self, inner: &mut Inner, lease: &Lease) {
+        let mut wake = inner.state.seen.new_wakes(lease, SystemTime::now());
+        // The objects of any other slot are enqueued when it opens.
+        wake.slots = wake.slots.intersect(inner.open);
+        if inner.has_children() && !wake.slots.is_empty() {
+            self.openings.record(wake.slots);
+            for cache in &mut inner.caches {
+                cache.woken = cache.woken.union(wake);
+            }
+            self.changed.send_replace(());
+        }
+    }
+
+    pub(crate) fn send_wake(&self, wake: Wake) {
+        let mut inner = self.inner.lock();
+        inner.unsent_wake = inner.unsent_wake.union(wake);
+    }
+
+    pub(crate) fn take_unsent_wake(&self) -> Wake {
+        std::mem::take(&mut self.inner.lock().unsent_wake)
     }
 
     /// Takes the ownership from the response to a successful patch. Returns false if that came after the deadline.
@@ -372,18 +408,21 @@ impl Ownership {
     }
 
     /// No slot opens until this cache has listed it.
-    pub(crate) fn add_cache(&self, kind: String, primary_version: Option<String>) -> CacheId {
+    pub(crate) fn add_cache(&self, kind: String, primary: Option<(String, Arc<Suspects>)>) -> CacheId {
         let mut inner = self.inner.lock();
-        inner.caches.push(Progress { kind, primary_version, ..Progress::default() });
+        inner.caches.push(Progress { kind, primary, ..Progress::default() });
         CacheId(inner.caches.len() - 1)
     }
 
-    pub(crate) fn is_primary(&self, api_version: &str, kind: &str) -> bool {
+    /// One set for each cache of a primary kind. There is none if this member caches no children.
+    pub(crate) fn suspects(&self, api_version: &str, kind: &str) -> Vec<Arc<Suspects>> {
         let inner = self.inner.lock();
-        inner
-            .caches
-            .iter()
-            .any(|cache| cache.kind == kind && cache.primary_version.as_deref() == Some(api_version))
+        let of_kind = inner.caches.iter().filter(|cache| cache.kind == kind && inner.has_children());
+        let primaries = of_kind.filter_map(|cache| cache.primary.as_ref());
+        primaries
+            .filter(|(version, _)| version == api_version)
+            .map(|(_, suspects)| Arc::clone(suspects))
+            .collect()
     }
 
     pub(crate) fn subscribe(&self) -> watch::Receiver<()> {
@@ -401,6 +440,10 @@ impl Ownership {
 
     pub(crate) fn take_opened(&self, cache: CacheId) -> Slots {
         std::mem::take(&mut self.inner.lock().caches[cache.0].opened)
+    }
+
+    pub(crate) fn take_woken(&self, cache: CacheId) -> Wake {
+        std::mem::take(&mut self.inner.lock().caches[cache.0].woken)
     }
 
     /// Records that the store shows a list that began after `target` was read.

@@ -20,6 +20,7 @@ pub(crate) fn is_refusal(code: u16) -> bool {
 pub(crate) struct Selecting {
     client: Client,
     path: String,
+    /// Empty without a selector.
     parameter: String,
     is_refused: AtomicBool,
     watching_since: Mutex<Option<Instant>>,
@@ -29,8 +30,14 @@ pub(crate) struct Selecting {
 }
 
 impl Selecting {
-    pub(crate) fn new(client: Client, path: String, selector: &str, shortest_watch: Duration) -> Arc<Self> {
-        let parameter = format!("&shardSelector={}", utf8_percent_encode(selector, NON_ALPHANUMERIC));
+    pub(crate) fn new(
+        client: Client,
+        path: String,
+        selector: Option<&str>,
+        shortest_watch: Duration,
+    ) -> Arc<Self> {
+        let parameter = selector
+            .map_or_default(|text| format!("&shardSelector={}", utf8_percent_encode(text, NON_ALPHANUMERIC)));
         Arc::new(Self {
             client,
             path,
@@ -71,7 +78,7 @@ impl Selecting {
             return Err(kube::Error::Service("the last watch ended at once".into()));
         }
         loop {
-            let selects = !self.is_refused.load(Ordering::Relaxed);
+            let selects = !self.parameter.is_empty() && !self.is_refused.load(Ordering::Relaxed);
             let parameter = if selects { self.parameter.as_str() } else { "" };
             let uri = format!("{}?{query}{parameter}", self.path);
             let mut request = Request::from_parts(head.clone(), Body::empty());

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::slots::{SLOT_COUNT, Slots};
+use crate::wake::Beat;
 
 pub(crate) const TABLE: &str = "weir.dev/slots";
 const VERSION: u64 = 1;
@@ -132,7 +133,7 @@ impl Lease {
     }
 
     /// A write that applies only to this Lease with this table.
-    pub(crate) fn patch(&self, name: &str, heartbeat: u64, change: &Change) -> Value {
+    pub(crate) fn patch(&self, name: &str, heartbeat: Beat, change: &Change) -> Value {
         let own = annotation_path(&heartbeat_key(name));
         let table = annotation_path(TABLE);
         let mut operations = vec![

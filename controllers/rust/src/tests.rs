@@ -2,5 +2,6 @@
 
 mod failures;
 mod group;
+mod owners;
 mod server;
 mod vectors;

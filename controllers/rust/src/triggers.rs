@@ -27,7 +27,8 @@ pub struct Triggers<K> {
 }
 
 impl<K: Resource + Clone + 'static> Triggers<K> {
-    /// Takes the place of `WatchStreamExt::predicate_filter`, and forgets an object when its slot leaves this member.
+    /// Takes the place of `WatchStreamExt::predicate_filter`, and forgets an object when its slot leaves this member, or
+    /// when another member wakes it.
     ///
     /// Call it before any other adapter of the stream. The trait's method would drop the unchanged objects of a slot
     /// that returns, and with them the changes that their children had in between.
@@ -40,7 +41,7 @@ impl<K: Resource + Clone + 'static> Triggers<K> {
         let openings = Arc::clone(&self.openings);
         let with_opening = move |object: &K| {
             let mut hasher = DefaultHasher::new();
-            (predicate.hash_property(object)?, openings.count(key.slot(object))).hash(&mut hasher);
+            (predicate.hash_property(object)?, openings.count(key.slots(object))).hash(&mut hasher);
             Some(hasher.finish())
         };
         WatchStreamExt::predicate_filter(self, with_opening, config)

@@ -61,7 +61,7 @@ impl Replica {
             member.primary(Api::<ConfigMap>::namespaced(client(server), "web"), any).unwrap();
         // Without a timeout, only a new list starts a watch.
         let (_, changed_secrets) =
-            member.owned(Api::<Secret>::all(client(server)), Config::default().timeout(0)).unwrap();
+            member.controlled(Api::<Secret>::all(client(server)), Config::default().timeout(0)).unwrap();
         let gate = Box::new(member.gate(never_ends::<ConfigMap>));
         let (stop, stopped) = oneshot::channel();
         let running = member.clone();
@@ -93,7 +93,7 @@ pub(super) async fn pass(seconds: u32) {
     tokio::time::sleep(Duration::from_secs_f64(f64::from(seconds) * SCALE)).await;
 }
 
-fn taken<K: ResourceExt>(
+pub(super) fn taken<K: ResourceExt>(
     triggers: &mut (impl Stream<Item = Result<K, watcher::Error>> + Unpin),
 ) -> Vec<String> {
     let ready = std::iter::from_fn(|| triggers.next().now_or_never().flatten());
@@ -163,29 +163,6 @@ async fn a_predicate_filter_passes_the_objects_of_a_slot_that_returns() {
     b.leave().await.unwrap();
     pass(2).await;
     assert_eq!(taken(&mut filtered), ["returns@1"]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_object_is_reconciled_again_while_only_its_predecessor_has_a_child() {
-    let server = with_maps(vec![object("o", 1, 1)]);
-    server.lock().objects.insert("secrets", vec![child_of(200, 2)]);
-    let a = Replica::start(&server).await;
-    pass(24).await;
-    let mut gate =
-        a.member.gate(|_: Arc<ConfigMap>, _: Arc<()>| async { Ok::<_, Infallible>(Action::await_change()) });
-    let mut is_repeated =
-        async || gate(a.maps.state().remove(0), Arc::new(())).await != Ok(Action::await_change());
-    assert!(is_repeated().await);
-
-    // Each change of the slots brings a list and a watch.
-    server.lock().objects.insert("secrets", vec![child_of(1, 3)]);
-    let mut b = Replica::start(&server).await;
-    pass(16).await;
-    assert!(!is_repeated().await);
-    server.lock().events.insert("secrets", vec![json!({ "type": "DELETED", "object": child_of(1, 51) })]);
-    b.leave().await.unwrap();
-    pass(2).await;
-    assert!(is_repeated().await);
 }
 
 #[tokio::test(start_paused = true)]

@@ -23,6 +23,8 @@ pub(super) struct Server {
     pub(super) objects: BTreeMap<&'static str, Vec<Value>>,
     /// Events for the next watch, which then ends, by resource.
     pub(super) events: BTreeMap<&'static str, Vec<Value>>,
+    /// An event for so many of the next watches of Secrets.
+    pub(super) shared_event: Option<(Value, usize)>,
     /// The URIs of the lists and watches, without the checks at start.
     pub(super) reads: Vec<String>,
     /// Requests whose method and URI contain the text get the code; with 200, an empty body.
@@ -80,7 +82,7 @@ impl Server {
         }
         let resource = if uri.contains("/secrets") { "secrets" } else { "configmaps" };
         if uri.contains("watch=true") {
-            let events = if is_access_check { None } else { self.events.remove(resource) };
+            let events = if is_access_check { None } else { self.take_events(resource) };
             let Some(events) = events else {
                 return (is_access_check || self.accepts_idle_watches).then(idle_watch);
             };
@@ -92,6 +94,14 @@ impl Server {
         }
         let items = self.objects.get(resource).cloned().unwrap_or_default();
         Some(respond(200, json!({ "metadata": { "resourceVersion": "50" }, "items": items }).to_string()))
+    }
+
+    fn take_events(&mut self, resource: &str) -> Option<Vec<Value>> {
+        let Some((event, watches)) = self.shared_event.take_if(|_| resource == "secrets") else {
+            return self.events.remove(resource);
+        };
+        self.shared_event = (watches > 1).then(|| (event.clone(), watches - 1));
+        Some(vec![event])
     }
 
     fn answer_lease(&mut self, method: &Method, is_dry_run: bool, body: &[u8]) -> Response<ResponseBody> {

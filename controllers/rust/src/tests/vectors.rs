@@ -1,7 +1,7 @@
 //! Runs the cases that the Go library must pass too.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use serde::Deserialize;
 use serde_json::Value;
@@ -9,6 +9,7 @@ use serde_json::Value;
 use crate::decide::{Action, State, Times};
 use crate::slots::{Slots, slot_of};
 use crate::table::{Lease, Members, Metadata, TABLE, encode_table, heartbeat_key};
+use crate::wake::{Beat, Wake};
 
 #[derive(Deserialize)]
 struct Case {
@@ -92,6 +93,16 @@ fn slots_and_tables() {
 }
 
 #[test]
+fn wakes() {
+    for case in section("wakes") {
+        let [last, current] = ["last", "current"].map(|field| case[field].as_str().unwrap());
+        let wake = Wake::between(last, current, UNIX_EPOCH + Duration::from_secs(10_000));
+        assert_eq!(case["slots"].as_str(), Some(wake.slots.to_string().as_str()), "{case}");
+        assert_eq!(case["since"], wake.since, "{case}");
+    }
+}
+
+#[test]
 fn decisions() {
     for case in section("decisions") {
         let Case { name, state: given, reads, want } = serde_json::from_value(case).unwrap();
@@ -126,7 +137,11 @@ fn decisions() {
             Action::Rejoin(_) => "rejoin",
             Action::Exit(_) => "exit",
             Action::Patch(change) => {
-                got.patch = want.patch.as_ref().and(lease).map(|lease| lease.patch("b", 42, &change));
+                got.patch = want
+                    .patch
+                    .as_ref()
+                    .and(lease)
+                    .map(|lease| lease.patch("b", Beat { count: 42, ..Beat::default() }, &change));
                 got.members = change.members;
                 got.evicted = change.evicted;
                 "patch"
