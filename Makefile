@@ -101,7 +101,10 @@ bench-all: bench-cluster bench bench-definitions bench-events bench-largest benc
 	tests/with-build-cache.sh $(CARGO) test --profile real --quiet --workspace --lib decision_time -- --ignored --nocapture
 	tests/with-build-cache.sh $(CARGO) test --profile real --quiet --workspace --lib webhook_time -- --ignored --nocapture
 
-bench-controllers: build ## heap and received bytes of a sharded controller's replica at 1, 4 and 16 replicas
-	tests/with-build-cache.sh $(CARGO) build --profile real --quiet --workspace --example sharded_member
-	WEIR_BIN=$(or $(WEIR_BIN),$(CURDIR)/target/release/weir) tests/with-build-cache.sh \
-		go -C tests/real test ./sharding -run '^$$' -bench MemberCost -benchtime 1x
+bench-controllers: export WEIR_BIN ?= $(CURDIR)/target/release/weir
+bench-controllers: $(if $(WEIR_BIN),,build) ## memory and received bytes of a sharded controller's replicas, against the unsharded leader
+	tests/with-build-cache.sh $(CARGO) build --profile real --quiet --workspace --example sharded_member --example measured_operator
+	tests/real/install-newest.sh > /dev/null
+	tests/with-build-cache.sh go -C tests/real test ./jobset -run '^$$' -bench JobSetCost -benchtime 1x -timeout 1h
+	WEIR_RELEASE=newest tests/with-build-cache.sh \
+		go -C tests/real test ./sharding -run '^$$' -bench 'LeaderCost|MemberCost' -benchtime 1x -timeout 1h

@@ -1,4 +1,4 @@
-// The benchmark behind `make bench-controllers`: the heap and the received bytes of one member, by the size of its group.
+// The benchmark of the heap and the received bytes of one member, by the size of its group.
 
 package sharding
 
@@ -9,7 +9,6 @@ import (
 	"os"
 	"slices"
 	"strconv"
-	"strings"
 	"testing"
 	"time"
 
@@ -77,8 +76,7 @@ func BenchmarkMemberCost(b *testing.B) {
 
 // createFamilies creates objects with children that need no write.
 func createFamilies(t testing.TB, count int) *objects {
-	payload := strings.Repeat("x", payloadBytes)
-	o := createObjects(t, count, map[string]string{"payload": payload})
+	o := createObjects(t, count, func() map[string]string { return map[string]string{"payload": randomText(payloadBytes)} })
 	inParallel(t, count, func(i int) error {
 		owner := o.permanent[i]
 		_, err := admin.CoreV1().Secrets(o.namespace).Create(t.Context(), &corev1.Secret{
@@ -89,7 +87,7 @@ func createFamilies(t testing.TB, count int) *objects {
 					{APIVersion: "v1", Kind: "ConfigMap", Name: owner.Name, UID: types.UID(owner.UID), Controller: new(true)},
 				},
 			},
-			Data: map[string][]byte{"payload": []byte(payload)},
+			Data: map[string][]byte{"payload": []byte(randomText(payloadBytes))},
 		}, metav1.CreateOptions{})
 		return err
 	})

@@ -95,19 +95,24 @@ type launch struct {
 	records   bool // it is one of the recording members
 }
 
+// command gives the program a kubeconfig of that name.
+func (l launch) command(t testing.TB, name string, endpoint client.Endpoint) *exec.Cmd {
+	kubeconfig, err := plane.WriteKubeconfig(name, endpoint, l.token)
+	must(t, err)
+	text, err := os.ReadFile(kubeconfig)
+	must(t, err)
+	must(t, os.WriteFile(kubeconfig, bytes.Replace(text, []byte("context: {"), []byte("context: {namespace: "+l.namespace+", "), 1), 0o600))
+	command := exec.Command(l.path, l.args...)
+	command.Env = append([]string{"KUBECONFIG=" + kubeconfig}, l.env...)
+	return command
+}
+
 func startMember(t testing.TB, l launch) *member {
 	holds, err := os.MkdirTemp(plane.Dir, l.namespace+"-"+l.language+"-")
 	must(t, err)
 	name := filepath.Base(holds)
 	m := &member{t: t, language: l.language, holds: holds, running: map[string]int{}, proxy: startProxy(t, l.server.endpoint(), l.faults)}
-	kubeconfig, err := plane.WriteKubeconfig(name, client.Endpoint{URL: m.proxy.url, CA: plane.A.Direct().CA}, l.token)
-	must(t, err)
-	text, err := os.ReadFile(kubeconfig)
-	must(t, err)
-	must(t, os.WriteFile(kubeconfig, bytes.Replace(text, []byte("context: {"), []byte("context: {namespace: "+l.namespace+", "), 1), 0o600))
-
-	command := exec.Command(l.path, l.args...)
-	command.Env = append([]string{"KUBECONFIG=" + kubeconfig}, l.env...)
+	command := l.command(t, name, client.Endpoint{URL: m.proxy.url, CA: plane.A.Direct().CA})
 	if l.records {
 		command.Args = append(command.Args, holds)
 		command.Stdout = m

@@ -53,10 +53,14 @@ func inParallel(t testing.TB, count int, do func(i int) error) {
 	must(t, calls.Wait())
 }
 
-// createObjects creates a namespace with objects that have no children yet.
-func createObjects(t testing.TB, count int, data map[string]string) *objects {
+// createObjects creates a namespace with objects that have no children yet. newData may be nil.
+func createObjects(t testing.TB, count int, newData func() map[string]string) *objects {
 	o := &objects{t: t, namespace: createNamespace(t), permanent: make([]history.Object, count), deleted: map[string]time.Time{}}
 	inParallel(t, count, func(i int) (err error) {
+		var data map[string]string
+		if newData != nil {
+			data = newData()
+		}
 		o.permanent[i], err = o.create(fmt.Sprintf("object-%d", i), data)
 		return err
 	})

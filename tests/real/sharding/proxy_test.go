@@ -30,7 +30,7 @@ const (
 	children  = "secrets"
 )
 
-// proxy records a member's requests and injects faults. It asks for no compression.
+// proxy records a member's requests and injects faults.
 type proxy struct {
 	t      testing.TB
 	url    string
@@ -75,7 +75,7 @@ type traffic struct {
 	otherWrites      int
 	reads            []read
 	watches          map[string]int // open now, by resource
-	received         int            // body bytes of lists and watches
+	received         int            // body bytes of lists and watches, compressed if the server has done that
 }
 
 // read is a list or a watch of a sharded resource.
@@ -140,13 +140,14 @@ func (p *proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		panic(http.ErrAbortHandler)
 	}
 	request := client.Request{Method: r.Method, Path: r.URL.RequestURI(), Body: body, Header: r.Header.Clone()}
-	request.Header.Del("Accept-Encoding")
 	resource := path.Base(r.URL.Path)
 	if p.faults.converts != nil && resource == "limitranges" {
 		block(r, p.faults.converts)
 	}
 	switch {
 	case strings.Contains(r.URL.Path, "/leases"):
+		// The proxy reads these responses.
+		request.Header.Del("Accept-Encoding")
 		p.serveLease(w, r, leaseRequest{request, time.Now()})
 	case r.Method == http.MethodGet && (resource == primaries || resource == children):
 		p.serveRead(w, r, request)
