@@ -1,11 +1,16 @@
 # What people run. CI calls the same words.
-.PHONY: help dev build image dist publish attach check test test-all test-rest test-real test-one test-long test-cluster fuzz bench bench-cluster bench-offload bench-waits bench-defaults bench-definitions bench-events bench-largest bench-recovery bench-scale bench-round-trips bench-weights bench-all bench-controllers
+.PHONY: help dev build image dist publish attach check test test-all test-rest test-real test-one test-long test-cluster fuzz bench bench-cluster bench-headlines bench-chart bench-offload bench-waits bench-defaults bench-definitions bench-events bench-largest bench-recovery bench-scale bench-round-trips bench-weights bench-all bench-controllers
 
 CARGO ?= cargo
 # Empty if the working tree differs from its commit.
 CLEAN_COMMIT = $(shell test -e .git && test -z "$$(git status --porcelain)" && git rev-parse HEAD)
-BENCH = WEIR_BIN=$(or $(WEIR_BIN),$(CURDIR)/target/release/weir) tests/real/bench/run.sh
-export VERSUS_DOCUMENT ?= $(CURDIR)/docs/performance.md
+# The benchmarks build weir, and name its commit above their tables, unless WEIR_BIN is given.
+BENCHED = $(if $(WEIR_BIN),,build)
+BENCH_BUILD ?= $(if $(WEIR_BIN),,$(shell test -e .git && echo commit $$(git rev-parse --short=8 HEAD) $$(git diff --quiet HEAD -- . ':!docs' ':!*.md' || echo with changes)))
+BENCH = BENCH_BUILD='$(BENCH_BUILD)' WEIR_BIN=$(or $(WEIR_BIN),$(CURDIR)/target/release/weir) tests/real/bench/run.sh
+DRAW_CHART = go -C tests/real/bench/chart run . $(CURDIR)
+BENCH_PAGE = docs/performance.md
+export VERSUS_DOCUMENT ?= $(CURDIR)/$(BENCH_PAGE)
 
 # Naming a small test gives the dependencies the features that they have in `make test`, which then reuses this build.
 dev: ## weir in front of a simulated cluster
@@ -61,40 +66,49 @@ test-cluster: ## the chart, the guides and routed pods on real kubelets; WEIR_CL
 fuzz: ## each target of fuzz/ for a minute, or for WEIR_FUZZ_SECONDS
 	fuzz/run.sh
 
-bench: bench-offload bench-waits bench-defaults ## the three tables of docs/performance.md that follow the whole cluster's
+bench: bench-offload bench-waits bench-defaults ## three benchmarks that need no root; each updates its table
 
-bench-cluster: build ## a whole cluster with hollow nodes, directly and through weir; needs root; updates docs/performance.md
+bench-offload bench-defaults bench-largest bench-recovery bench-scale bench-round-trips: BENCH_PAGE = tests/real/bench/README.md
+
+bench-cluster: $(BENCHED) ## a whole cluster with hollow nodes, directly and through weir; needs root; updates docs/performance.md
 	$(BENCH) cluster
+	$(DRAW_CHART)
 
-bench-waits: build ## how long an ordinary client waits, directly and through weir; updates docs/performance.md
+bench-headlines: export CLUSTER_HEADLINES = 1
+bench-headlines: bench-cluster ## one more run of the rows of bench-cluster that the README quotes; three runs give their medians
+
+bench-chart: ## the README's chart and the table of savings, from the tables of docs/performance.md
+	$(DRAW_CHART)
+
+bench-waits: $(BENCHED) ## how long an ordinary client waits, directly and through weir; updates docs/performance.md
 	$(BENCH) waits
 
-bench-defaults: build ## CPU time and bytes for the requests of client-go; updates docs/performance.md
+bench-defaults: $(BENCHED) ## CPU time and bytes for the requests of client-go; updates tests/real/bench/README.md
 	$(BENCH) defaults
 
-bench-definitions: build ## the apiserver's CPU time and the events' delay for a custom resource with a large CRD
+bench-definitions: $(BENCHED) ## the apiserver's CPU time and the events' delay for a custom resource with a large CRD
 	$(BENCH) definitions
 
-bench-events: build ## the control plane's CPU time for lists and watches of one pod's Events; updates docs/performance.md
+bench-events: $(BENCHED) ## the control plane's CPU time for lists and watches of one pod's Events; updates docs/performance.md
 	$(BENCH) events
 
-bench-offload: build ## the real kube-apiserver's CPU time and requests, without and with weir; updates docs/performance.md
+bench-offload: $(BENCHED) ## the real kube-apiserver's CPU time and requests, without and with weir; updates tests/real/bench/README.md
 	$(BENCH) offload
 
-bench-largest: build ## 150,000 pods over the chart's default shards; needs 20 GiB; updates docs/performance.md
+bench-largest: $(BENCHED) ## 150,000 pods over the chart's default shards; needs 20 GiB; updates tests/real/bench/README.md
 	$(BENCH) largest
 
-bench-recovery: build ## the CPU time of a failover and of a resumed watch, with 5,000 kubelets; updates docs/performance.md
+bench-recovery: $(BENCHED) ## the CPU time of a failover and of a resumed watch, with 5,000 kubelets; updates tests/real/bench/README.md
 	$(BENCH) recovery
 
-bench-scale: build ## memory and CPU time for up to 16 shards and 1,000,000 pods; needs 16 GiB; updates docs/performance.md
+bench-scale: $(BENCHED) ## memory and CPU time for up to 16 shards and 1,000,000 pods; needs 16 GiB; updates tests/real/bench/README.md
 	$(BENCH) scale
 
-bench-round-trips: build ## a large list over links of 2, 20 and 80 ms; needs root; updates docs/performance.md
+bench-round-trips: $(BENCHED) ## a large list over links of 2, 20 and 80 ms; needs root; updates tests/real/bench/README.md
 	$(BENCH) round-trips
 
 bench-weights: export WEIGHTS_FILE ?= $(CURDIR)/forecast/src/metrics/weights.json
-bench-weights: build ## the weights of `weir advise` for the pinned and the newest kube-apiserver, or for WEIR_RELEASE; updates their file
+bench-weights: $(BENCHED) ## the weights of `weir advise` for the pinned and the newest kube-apiserver, or for WEIR_RELEASE; updates their file
 	for release in $(or $(WEIR_RELEASE),pinned newest); do WEIR_RELEASE=$$release $(BENCH) weights || exit; done
 
 bench-all: bench-cluster bench bench-definitions bench-events bench-largest bench-recovery bench-scale bench-round-trips bench-controllers ## every benchmark, including those in Rust

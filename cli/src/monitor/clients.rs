@@ -17,7 +17,7 @@ use crate::report::selectors::{Shape, generalize};
 use crate::report::top::{Client, MAX_CLIENTS, Operation, TopReport, Usage};
 
 /// The cost of a request, in response bytes. A get takes about as much of the apiserver's CPU time as this much
-/// of a list; see docs/performance.md.
+/// of a list; see "offload" in tests/real/bench/README.md.
 const REQUEST_COST: u64 = 64 << 10;
 
 /// A report covers the current period and the one before it.

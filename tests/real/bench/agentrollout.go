@@ -47,7 +47,8 @@ func (r *agentsRun) rollOut(ctx context.Context) error {
 			if err := r.restartStandIns(ctx, side, cilium.PlainLists, writeCores); err != nil || side.setup.IsManaged {
 				return err
 			}
-			if err := r.restartRealAgents(ctx, side, writeCores); err != nil {
+			// The real agents are no headline, but they check the stand-ins.
+			if err := r.restartRealAgents(ctx, side, writeCores); err != nil || r.plan.onlyHeadlines {
 				return err
 			}
 			return r.restartStandIns(ctx, side, cilium.StreamingLists, writeCores)

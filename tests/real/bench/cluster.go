@@ -38,8 +38,9 @@ type clusterRun struct {
 	settings
 	plan    clusterPlan
 	cluster *kubemark.Cluster
-	table   *clusterTable
-	tokens  []string // of the listeners
+	// table has the rows of this run, without those of the jobs.
+	table  tableRun
+	tokens []string // of the listeners
 	// faults are the checks that failed after a row was measured.
 	faults []error
 }
@@ -55,6 +56,12 @@ func runCluster(ctx context.Context, s settings) error {
 	plan, err := readClusterPlan(s)
 	if err != nil {
 		return err
+	}
+	if plan.document != "" {
+		// A damaged file would otherwise show only after the measurement.
+		if _, err := readRuns(plan.document); err != nil {
+			return err
+		}
 	}
 	if err := errors.Join(prepareProfiles(s.profiles), kubemark.Isolate()); err != nil {
 		return err
@@ -75,7 +82,7 @@ func runCluster(ctx context.Context, s settings) error {
 
 // runHollowNodes runs every phase but that of the agents.
 func runHollowNodes(ctx context.Context, s settings, plan clusterPlan) error {
-	began, hardware := time.Now(), machine()
+	began, conditions := time.Now(), currentConditions()
 	c, err := kubemark.Start(ctx, kubemark.Shape{Nodes: plan.nodes, Apps: (plan.nodes + 1) / 2, Replicas: appReplicas})
 	if err != nil {
 		return err
@@ -85,29 +92,25 @@ func runHollowNodes(ctx context.Context, s settings, plan clusterPlan) error {
 	if err != nil {
 		return err
 	}
-	conditions := fmt.Sprintf("on %s; kube-apiserver %s, %d hollow nodes with %s pods.", hardware, version.GitVersion, c.Nodes, thousands(c.Pods()))
-	heading := fmt.Sprintf("`%s` %s", clusterCommand, conditions)
-	fmt.Printf("%s\nFilled in %.0f s; the logs are in %s.\n", heading, time.Since(began).Seconds(), c.Plane.Dir)
-	r := &clusterRun{settings: s, plan: plan, cluster: c}
-	if r.table, err = newClusterTable(heading, plan); err != nil {
-		return err
-	}
-	err = r.runSizes(ctx, conditions)
-	if len(r.table.lines) > 0 {
-		fmt.Printf("\n%s", r.table)
+	setup := fmt.Sprintf("kube-apiserver %s, %d hollow nodes with %s pods", version.GitVersion, c.Nodes, thousands(c.Pods()))
+	fmt.Printf("`%s` on %s; %s.\nFilled in %.0f s; the logs are in %s.\n", clusterCommand, conditions, setup, time.Since(began).Seconds(), c.Plane.Dir)
+	r := &clusterRun{settings: s, plan: plan, cluster: c, table: clusterLayout.newRun(conditions, setup)}
+	err = r.runSizes(ctx)
+	if len(r.table.Rows) > 0 {
+		fmt.Printf("\n%s", clusterLayout.render(r.table))
 	}
 	fmt.Printf("\nIt took %.0f minutes.\n", time.Since(began).Minutes())
 	return errors.Join(append(r.faults, err)...)
 }
 
 // runSizes runs the jobs before a larger size adds Services.
-func (r *clusterRun) runSizes(ctx context.Context, conditions string) error {
+func (r *clusterRun) runSizes(ctx context.Context) error {
 	for _, size := range r.plan.sizes {
 		if err := r.runSize(ctx, size); err != nil {
 			return err
 		}
 		if size == r.plan.nodes {
-			if err := r.runJobs(ctx, conditions); err != nil {
+			if err := r.runJobs(ctx); err != nil {
 				return err
 			}
 		}
@@ -264,9 +267,11 @@ func (t *clusterTurn) addRow(ctx context.Context, phase string, load func() erro
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	fmt.Printf("\n%s%s", row, m.Report())
+	fmt.Printf("\n%s%s", row.cells(), m.Report())
 	if t.listenerCount() > 0 {
 		fmt.Printf("    the listeners since their start: %+v\n", listeners)
 	}
-	return t.table.add(row)
+	// Each row is published at once, so that a later failure loses nothing.
+	t.table.Rows = append(t.table.Rows, row.cells())
+	return clusterLayout.publishRun(t.plan.document, t.table)
 }

@@ -35,9 +35,17 @@ const (
 // agentsShape has the objects that each agent of the rollout reads.
 var agentsShape = cilium.Shape{Nodes: restartingAgents, Identities: 500, Endpoints: 3_000, Services: 1_000, Policies: 100}
 
+var agentsLayout = tableLayout{
+	command: agentsSection,
+	names:   []string{"agents", "load", "side"},
+	figures: slices.Concat([]string{"apiserver: CPU s"}, priceColumns, []string{"idle weir: CPU s", "wait in ms: median", "99th percentile"}),
+	loads:   []string{agentRolloutLoad, realAgentsLoad, streamingLoad, changesLoad},
+}
+
 // agentsRun is the state of the phase.
 type agentsRun struct {
 	settings
+	plan    clusterPlan
 	cluster *kubemark.Cluster
 	scraper scraper
 	plugin  *cilium.Installation
@@ -63,7 +71,7 @@ type agentsRow struct {
 }
 
 func runAgentLoad(ctx context.Context, s settings, plan clusterPlan) error {
-	began, hardware := time.Now(), machine()
+	began, conditions := time.Now(), currentConditions()
 	c, err := kubemark.StartEmpty(ctx, scale(s, followingAgents))
 	if err != nil {
 		return err
@@ -74,8 +82,8 @@ func runAgentLoad(ctx context.Context, s settings, plan clusterPlan) error {
 		return err
 	}
 	fmt.Printf("The logs of the agents' cluster are in %s.\n", c.Plane.Dir)
-	r := &agentsRun{settings: s, cluster: c, scraper: scraper{c, plan.scrapes}}
-	if err := r.install(ctx, plan); err != nil {
+	r := &agentsRun{settings: s, plan: plan, cluster: c, scraper: scraper{c, plan.scrapes}}
+	if err := r.install(ctx); err != nil {
 		return err
 	}
 	// The changes come first, since 1,000 agents would take minutes to read the objects of the rollout.
@@ -85,20 +93,23 @@ func runAgentLoad(ctx context.Context, s settings, plan clusterPlan) error {
 	if err := r.rollOut(ctx); err != nil {
 		return fmt.Errorf("rollout of the agents: %w", err)
 	}
-	text := r.table(fmt.Sprintf("`%s` on %s; kube-apiserver %s.", agentsSection, hardware, version.GitVersion))
-	fmt.Printf("\n%s\nThe agents took %.0f minutes.\n", text, time.Since(began).Minutes())
-	if len(r.faults) > 0 || plan.agentsDocument == "" {
+	run := agentsLayout.newRun(conditions, "kube-apiserver "+version.GitVersion)
+	for _, row := range r.rows {
+		run.Rows = append(run.Rows, row.cells())
+	}
+	fmt.Printf("\n%s\nThe agents took %.0f minutes.\n", agentsLayout.render(run), time.Since(began).Minutes())
+	if len(r.faults) > 0 {
 		return errors.Join(r.faults...)
 	}
-	return publish(plan.agentsDocument, agentsSection, text)
+	return agentsLayout.publishRun(plan.document, run)
 }
 
-func (r *agentsRun) install(ctx context.Context, plan clusterPlan) (err error) {
+func (r *agentsRun) install(ctx context.Context) (err error) {
 	preloads, err := cilium.Preloads()
 	if err != nil {
 		return err
 	}
-	for _, side := range plan.sides {
+	for _, side := range r.plan.sides {
 		if side.setup != kubemark.Direct {
 			side.setup.AgentPreload = strings.Join(preloads, ",")
 		}
@@ -157,7 +168,7 @@ func (r *agentsRun) addRow(row agentsRow, writeCores float64) agentsRow {
 	m.CPU[kubemark.APIServer] -= time.Duration(writeCores * float64(m.Elapsed))
 	row.idle = time.Duration(r.idleCores * float64(m.Elapsed))
 	r.rows = append(r.rows, row)
-	fmt.Printf("\n%s%s", row, m.Report())
+	fmt.Printf("\n%s%s", row.cells(), m.Report())
 	return row
 }
 
@@ -191,32 +202,16 @@ func (row agentsRow) apiserver() time.Duration { return row.measured.CPU[kubemar
 // weir returns the CPU time that the agents have added to weir's.
 func (row agentsRow) weir() time.Duration { return row.measured.CPU[kubemark.Weir] - row.idle }
 
-// String returns the row's line of Markdown.
-func (row agentsRow) String() string {
-	idle := "–"
+func (row agentsRow) cells() runRow {
+	idle := noFigure
 	if row.idle > 0 {
 		idle = fmt.Sprintf("%.1f", row.idle.Seconds())
 	}
-	var line strings.Builder
-	table{&line}.add(slices.Concat(
-		[]any{row.agents, row.load, row.side, cpuCell(row.measured, kubemark.APIServer)}, priceCells(row.measured),
-		[]any{idle, millis(row.waits.p50()), millis(row.waits.p99())},
-	)...)
-	return line.String()
-}
-
-func (r *agentsRun) table(heading string) string {
-	var text strings.Builder
-	fmt.Fprintln(&text, heading)
-	newTable(&text, "", slices.Concat(
-		[]any{"agents", "load", "side", "apiserver: CPU s"}, priceColumns, []any{"idle weir: CPU s", "wait in ms: median", "99th percentile"},
-	)...)
-	for _, load := range []string{agentRolloutLoad, realAgentsLoad, streamingLoad, changesLoad} {
-		for _, row := range r.rows {
-			if row.load == load {
-				text.WriteString(row.String())
-			}
-		}
+	return runRow{
+		Names: []string{thousands(row.agents), row.load, row.side},
+		Figures: slices.Concat(
+			[]string{cpuCell(row.measured, kubemark.APIServer)}, priceCells(row.measured),
+			[]string{idle, millis(row.waits.p50()), millis(row.waits.p99())},
+		),
 	}
-	return text.String()
 }

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	rbacv1 "k8s.io/api/rbac/v1"
@@ -32,16 +31,26 @@ const (
 	jobsTime   = time.Minute
 )
 
+var jobsLayout = tableLayout{
+	command: jobsSection,
+	names:   []string{"load", "side"},
+	figures: slices.Concat(
+		[]string{"apiserver: CPU s", "etcd: CPU s"}, priceColumns,
+		[]string{"lists of Events", "at the apiserver", "their wait in ms: median", "99th percentile"},
+	),
+	loads: []string{jobsPhase},
+}
+
 // jobsRun is the phase's state across the sides.
 type jobsRun struct {
 	store  *fakeevents.Store
 	tokens map[string]string // by runner
-	rows   strings.Builder
+	table  tableRun
 }
 
 // runJobs gives each side a turn of its own, so that the namespace's Events add nothing to the other phases. It returns only the
 // errors that end the benchmark.
-func (r *clusterRun) runJobs(ctx context.Context, conditions string) error {
+func (r *clusterRun) runJobs(ctx context.Context) error {
 	sides := r.plan.sidesWithJobs()
 	if len(sides) == 0 {
 		return nil
@@ -51,7 +60,7 @@ func (r *clusterRun) runJobs(ctx context.Context, conditions string) error {
 		return err
 	}
 	defer store.Close()
-	jobs, faults := &jobsRun{store: store}, len(r.faults)
+	jobs, faults := &jobsRun{store: store, table: jobsLayout.newRun(r.table.conditions, r.table.Setup)}, len(r.faults)
 	if jobs.tokens, err = r.addJobRunners(ctx); err != nil {
 		return err
 	}
@@ -64,16 +73,9 @@ func (r *clusterRun) runJobs(ctx context.Context, conditions string) error {
 			return err
 		}
 	}
-	var text strings.Builder
-	fmt.Fprintf(&text, "`%s` %s\n", jobsSection, conditions)
-	newTable(&text, "", slices.Concat(
-		[]any{"load", "side", "apiserver: CPU s", "etcd: CPU s"}, priceColumns,
-		[]any{"lists of Events", "at the apiserver", "their wait in ms: median", "99th percentile"},
-	)...)
-	text.WriteString(jobs.rows.String())
-	fmt.Printf("\n%s", &text)
-	if r.plan.jobsDocument != "" && len(r.faults) == faults {
-		if err := publish(r.plan.jobsDocument, jobsSection, text.String()); err != nil {
+	fmt.Printf("\n%s", jobsLayout.render(jobs.table))
+	if len(r.faults) == faults {
+		if err := jobsLayout.publishRun(r.plan.document, jobs.table); err != nil {
 			return err
 		}
 	}
@@ -121,7 +123,7 @@ func (t *clusterTurn) runJobs(ctx context.Context, jobs *jobsRun) error {
 	}
 	row := jobsRow(t.side.name, m, lists)
 	fmt.Printf("\n%s%s    the lists of Events were answered by: %s\n", row, m.Report(), percentages(lists.sources))
-	jobs.rows.WriteString(row)
+	jobs.table.Rows = append(jobs.table.Rows, row)
 	return nil
 }
 
@@ -138,15 +140,15 @@ func (t *clusterTurn) measureJobs(ctx context.Context, runners *jobRunners) (m *
 	return m, lists, err
 }
 
-// jobsRow returns a side's line of Markdown.
-func jobsRow(side string, m *kubemark.Measurement, lists *samples) string {
+func jobsRow(side string, m *kubemark.Measurement, lists *samples) runRow {
 	passed := m.Count(func(e audit.Entry) bool {
 		return e.Verb == "list" && e.ObjectRef.Resource == "events" && slices.Contains([]kubemark.Caller{airflowRunner, gitLabRunner}, kubemark.CallerOf(e))
 	})
-	var line strings.Builder
-	table{&line}.add(slices.Concat(
-		[]any{jobsPhase, side, cpuCell(m, kubemark.APIServer), cpuCell(m, kubemark.Etcd)}, priceCells(m),
-		[]any{len(lists.latency), passed, millis(lists.latency.p50()), millis(lists.latency.p99())},
-	)...)
-	return line.String()
+	return runRow{
+		Names: []string{jobsPhase, side},
+		Figures: slices.Concat(
+			[]string{cpuCell(m, kubemark.APIServer), cpuCell(m, kubemark.Etcd)}, priceCells(m),
+			[]string{thousands(len(lists.latency)), thousands(passed), millis(lists.latency.p50()), millis(lists.latency.p99())},
+		),
+	}
 }

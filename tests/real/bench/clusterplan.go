@@ -12,7 +12,6 @@ import (
 	"strings"
 
 	"weir.dev/tests/real/internal/kubemark"
-	"weir.dev/tests/real/internal/modes"
 )
 
 const (
@@ -45,6 +44,19 @@ type clusterSide struct {
 
 var clusterSides = []clusterSide{{"direct", kubemark.Direct}, {"weir", kubemark.Kubeadm}, {"managed", kubemark.Managed}, {"runners", kubemark.Runners}}
 
+// isHeadline reports whether the project's README quotes a row of the hollow nodes.
+func isHeadline(size int, phase, side string) bool {
+	switch phase {
+	case idlePhase, outagePhase:
+		return size == realNodes && side != "managed"
+	case rolloutPhase:
+		return size == middleSize
+	case jobsPhase:
+		return side != "weir"
+	}
+	return false
+}
+
 type clusterPlan struct {
 	nodes  int
 	sizes  []int // ascending, since Services are only added
@@ -52,12 +64,8 @@ type clusterPlan struct {
 	phases []string // nil for the usual ones of each size
 	// document is the file to publish into, or "".
 	document string
-	// jobsDocument is the file for the table of the jobs, or "". That table is replaced as a whole.
-	jobsDocument string
-	// agentsDocument is the same for the table of the agents.
-	agentsDocument string
-	// keepsRows is set if the document's other rows stay.
-	keepsRows bool
+	// onlyHeadlines limits the run to the rows that the project's README quotes.
+	onlyHeadlines bool
 	// scrapes is the directory for the apiserver's metrics, or "".
 	scrapes string
 }
@@ -79,10 +87,10 @@ func readClusterPlan(s settings) (clusterPlan, error) {
 		return names
 	}
 	p := clusterPlan{
-		nodes:     number("CLUSTER_NODES", cmp.Or(os.Getenv("CLUSTER_NODES"), strconv.Itoa(realNodes)), 1),
-		phases:    selection("CLUSTER_PHASES", append(slices.Clone(clusterPhases), jobsPhase, agentsPhase)),
-		keepsRows: os.Getenv("CLUSTER_UPDATE") != "",
-		scrapes:   os.Getenv("CLUSTER_SCRAPES"),
+		nodes:         number("CLUSTER_NODES", cmp.Or(os.Getenv("CLUSTER_NODES"), strconv.Itoa(realNodes)), 1),
+		phases:        selection("CLUSTER_PHASES", append(slices.Clone(clusterPhases), jobsPhase, agentsPhase)),
+		onlyHeadlines: os.Getenv("CLUSTER_HEADLINES") != "",
+		scrapes:       os.Getenv("CLUSTER_SCRAPES"),
 	}
 	for text := range strings.SplitSeq(cmp.Or(os.Getenv("CLUSTER_SIZES"), clusterSizes), ",") {
 		p.sizes = append(p.sizes, number("CLUSTER_SIZES", text, p.nodes))
@@ -97,17 +105,11 @@ func readClusterPlan(s settings) (clusterPlan, error) {
 			p.sides = append(p.sides, side)
 		}
 	}
-	isWhole := len(sides) == 0 && len(p.phases) == 0 && os.Getenv("CLUSTER_SIZES") == ""
+	isWhole := len(p.phases) == 0 && os.Getenv("CLUSTER_SIZES") == ""
+	isOneTable := slices.Equal(p.phases, []string{jobsPhase}) || slices.Equal(p.phases, []string{agentsPhase})
 	isUsual := p.nodes == realNodes && weirs == ""
-	// The rows of one table must be of one release. The table of the jobs is replaced whole, and names its own.
-	if isUsual && modes.IsNewest() && (isWhole || p.keepsRows) {
+	if isUsual && (len(sides) == 0 && (isWhole || isOneTable) || os.Getenv("CLUSTER_UPDATE") != "") {
 		p.document = s.document
-	}
-	if isUsual && len(sides) == 0 && (p.document != "" || slices.Equal(p.phases, []string{jobsPhase})) {
-		p.jobsDocument = s.document
-	}
-	if len(sides) == 0 && (p.document != "" || slices.Equal(p.phases, []string{agentsPhase})) {
-		p.agentsDocument = s.document
 	}
 	return p, errors.Join(errs...)
 }
@@ -131,7 +133,9 @@ func (p clusterPlan) sidesWithJobs() []clusterSide {
 	if len(p.phases) > 0 && !slices.Contains(p.phases, jobsPhase) {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(p.sides), func(side clusterSide) bool { return side.setup == kubemark.Managed })
+	return slices.DeleteFunc(slices.Clone(p.sides), func(side clusterSide) bool {
+		return side.setup == kubemark.Managed || p.onlyHeadlines && !isHeadline(p.nodes, jobsPhase, side.name)
+	})
 }
 
 // phasesOf returns the phases of a side at a size, in their order and without the jobs.
@@ -154,6 +158,6 @@ func (p clusterPlan) phasesOf(size int, side clusterSide) []string {
 	return slices.DeleteFunc(slices.Clone(clusterPhases), func(phase string) bool {
 		// Listeners cannot list again, so they would not outlast an outage.
 		isImpossible := phase == outagePhase && hasListeners || phase == slicesPhase && !changesSlices
-		return isImpossible || !slices.Contains(wanted, phase)
+		return isImpossible || !slices.Contains(wanted, phase) || p.onlyHeadlines && !isHeadline(size, phase, side.name)
 	})
 }

@@ -70,7 +70,7 @@ func runDefaults(ctx context.Context, s settings) error {
 	}
 	options := cluster.Options{SingleAPIServer: true, Unseeded: true, AuditRules: `{"level":"None"}`}
 	heading := fmt.Sprintf("`%s` on %s; %s pods of 7 KB, %d of which change between two lists.\n",
-		defaultsCommand, machine(), thousands(s.pods), writesPerList)
+		defaultsCommand, currentConditions(), thousands(s.pods), writesPerList)
 	var output strings.Builder
 	err := withTestbed(ctx, s, options, func(b *testbed, ctx context.Context) error {
 		b.out = io.MultiWriter(b.out, &output)

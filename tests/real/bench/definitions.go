@@ -51,7 +51,7 @@ func (b *testbed) measureDefinitions(ctx context.Context) error {
 	}
 	d := &definitionsRun{testbed: b, writer: newClient(b.upstream.endpoint, cluster.AdminToken)}
 	defer d.writer.Close()
-	fmt.Fprintf(b.out, "`make bench-definitions` on %s; a CRD of %d KB.\n", machine(), schemaBytes/1_000)
+	fmt.Fprintf(b.out, "`make bench-definitions` on %s; a CRD of %d KB.\n", currentConditions(), schemaBytes/1_000)
 	for range definitionRounds {
 		if err := d.round(ctx); err != nil {
 			return err

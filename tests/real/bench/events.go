@@ -76,7 +76,7 @@ func runEvents(ctx context.Context, s settings) error {
 func (b *testbed) measureEvents(ctx context.Context) error {
 	var text strings.Builder
 	fmt.Fprintf(io.MultiWriter(b.out, &text), "`%s` on %s; %s Events in the namespace of the lists.\n",
-		eventsCommand, machine(), thousands(scale(b.settings, listedEvents)))
+		eventsCommand, currentConditions(), thousands(scale(b.settings, listedEvents)))
 	store, err := fakeevents.OpenStore(ctx, b.Cluster)
 	if err != nil {
 		return err

@@ -65,7 +65,7 @@ func runLargest(ctx context.Context, s settings) error {
 	for n := range nodes + wholeWatchers {
 		options.Users = append(options.Users, fmt.Sprintf("watcher-%d,watcher-%[1]d,%[1]d,system:masters", n))
 	}
-	heading := fmt.Sprintf("`%s` on %s", largestCommand, machine())
+	heading := fmt.Sprintf("`%s` on %s", largestCommand, currentConditions())
 	var output strings.Builder
 	err := withTestbed(ctx, s, options, func(b *testbed, ctx context.Context) error {
 		stored, err := b.storePods(ctx, nodes*podsOfEachNode, nodes)

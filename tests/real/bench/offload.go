@@ -71,7 +71,7 @@ func runOffload(ctx context.Context, s settings) error {
 	}
 	start := time.Now()
 	report := newOffloadReport(os.Stdout, s.document, fmt.Sprintf("`%s` on %s; %s pods of 7 KB and %d agents on as many nodes, %s a row.\n",
-		offloadCommand, machine(), thousands(scale(s, offloadPods)), scale(s, offloadNodes), s.window(workloadWindow)))
+		offloadCommand, currentConditions(), thousands(scale(s, offloadPods)), scale(s, offloadNodes), s.window(workloadWindow)))
 	if len(selected) == 0 {
 		return errors.Join(measureIdleCases(ctx, s, cases, report), report.finish(time.Since(start)))
 	}

@@ -155,20 +155,3 @@ func TestFinishedRowsArePublishedDespiteAFailure(t *testing.T) {
 		}
 	}
 }
-
-func TestThePerformancePageHasTheGeneratedSections(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/performance.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	var offload strings.Builder
-	newTable(&offload, "", publishedHeader...)
-	for _, want := range []string{
-		"<!-- " + offloadCommand + " -->\n", offload.String(), "<!-- " + defaultsCommand + " -->\n", "<!-- " + largestCommand + " -->\n",
-		"<!-- " + recoveryCommand + " -->\n", "<!-- " + scaleCommand + " -->\n", "<!-- " + roundTripsCommand + " -->\n",
-	} {
-		if !strings.Contains(string(page), want) {
-			t.Errorf("the page lacks %q", want)
-		}
-	}
-}

@@ -57,7 +57,7 @@ func runRecovery(ctx context.Context, s settings) error {
 	var output strings.Builder
 	out := io.MultiWriter(os.Stdout, &output)
 	fmt.Fprintf(out, "`%s` on %s; a generated upstream with %s pods of %.1f KB on %s nodes.\n",
-		recoveryCommand, machine(), thousands(pods.Count), float64(pods.meanBytes())/1e3, thousands(pods.nodes))
+		recoveryCommand, currentConditions(), thousands(pods.Count), float64(pods.meanBytes())/1e3, thousands(pods.nodes))
 	r := &recoveryRun{settings: s, pods: pods, figures: newTable(out, "", "CPU time in ms", "usual", "in recovery", "ratio")}
 	err = withGeneratedUpstream(ctx, pods, cluster.Topology{}, func(fleet *cluster.Fleet) error {
 		return r.resume(ctx, fleet, "one process")

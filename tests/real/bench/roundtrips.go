@@ -54,7 +54,7 @@ func runRoundTrips(ctx context.Context, s settings) error {
 		Addresses: []net.IP{net.ParseIP(hosts.RouterAddress), net.ParseIP(hosts.Address(0))},
 		Arguments: []string{"--goaway-chance", "0"},
 	}
-	heading := fmt.Sprintf("`%s` on %s", roundTripsCommand, machine())
+	heading := fmt.Sprintf("`%s` on %s", roundTripsCommand, currentConditions())
 	var output strings.Builder
 	err := withTestbed(ctx, s, options, func(b *testbed, ctx context.Context) error {
 		b.out = io.MultiWriter(b.out, &output)

@@ -3,6 +3,7 @@
 #
 # For all subcommands:
 #   WEIR_BIN                   the weir under test; by default the build of `make test-all`
+#   BENCH_BUILD='profile bench'  follows weir's version above each table, to say how WEIR_BIN was built
 #   WEIR_BENCH_BIN             the weir that runs `weir bench`; by default WEIR_BIN
 #   BENCH_PARTS='quiet|Table'  selects the rows of offload, defaults, events and scale by title (also VERSUS_ROWS)
 #   BENCH_PERCENT=100          scales the durations and counts, except those of waits, for a quick trial
@@ -16,8 +17,10 @@
 #   CLUSTER_PHASES=jobs        runs only the jobs, which are always on the hollow nodes, and publishes their table
 #   CLUSTER_PHASES=agents      runs only the node agents, which have a cluster of their own, and publishes their table
 #   CLUSTER_WEIRS=2            the processes of the side weir
-#   CLUSTER_UPDATE=1           publishes selected sizes, sides or phases too, and keeps the table's other rows
+#   CLUSTER_HEADLINES=1        runs only the rows that the project's README quotes
+#   CLUSTER_UPDATE=1           publishes selected sizes, sides or phases too
 #   CLUSTER_SCRAPES=DIR        an absolute path; receives the apiserver's metrics around each phase, and costs.tsv
+#   A published run joins the earlier runs of the same binary, which are in a file NAME.runs.json beside the document NAME.md.
 #   The phase slices takes VERSUS_PROFILES and WEIR_FLOOR_BIN.
 # run.sh offload (the default): the apiserver's CPU time and requests, without and with weir
 #   BENCH_MANAGER=FILE         a kube-controller-manager; by default the one that `build.sh kube-controller-manager` has built, if any

@@ -57,7 +57,7 @@ func runScale(ctx context.Context, s settings) error {
 	}
 	var output strings.Builder
 	out := io.MultiWriter(os.Stdout, &output)
-	fmt.Fprintf(out, "`%s` on %s; a generated upstream with pods of %.1f KB.\n", scaleCommand, machine(), float64(sample.meanBytes())/1e3)
+	fmt.Fprintf(out, "`%s` on %s; a generated upstream with pods of %.1f KB.\n", scaleCommand, currentConditions(), float64(sample.meanBytes())/1e3)
 	figures := newTable(out, "", "pods", "seconds to load", "KiB for a copy of a pod: counted", "resident", "largest peak of a process, MiB",
 		"CPU ms: an idle second", "an event", "a small list", "a resumed watch")
 	// A row takes minutes, so a failure does not cost the later ones.

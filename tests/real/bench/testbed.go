@@ -5,11 +5,8 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"os"
-	"regexp"
-	"runtime"
 	"time"
 
 	"weir.dev/tests/real/internal/client"
@@ -40,19 +37,6 @@ func withTestbed(ctx context.Context, s settings, options cluster.Options, bench
 // newClient returns a client with its own connections.
 func newClient(endpoint client.Endpoint, token string) *client.Client {
 	return client.New(endpoint, token, "weir-bench/driver")
-}
-
-// machine describes the time, the hardware and the load average.
-func machine() string {
-	find := func(file, pattern string) string {
-		text, _ := os.ReadFile(file)
-		if match := regexp.MustCompile(pattern).FindSubmatch(text); match != nil {
-			return string(match[1])
-		}
-		return "(unknown)"
-	}
-	return fmt.Sprintf("%s; %d cores of %s, Linux %s, load %s", time.Now().UTC().Format("2006-01-02 15:04 UTC"), runtime.NumCPU(),
-		find("/proc/cpuinfo", `model name\s*: (.+)`), find("/proc/sys/kernel/osrelease", `^(\d+\.\d+)`), find("/proc/loadavg", `^(\S+)`))
 }
 
 // meterCPU runs load, and returns the CPU time that each group of processes used meanwhile.

@@ -61,7 +61,7 @@ func (b *testbed) measureWaits(ctx context.Context) error {
 	ofNamespace := func(n int) string { return "/api/v1/namespaces/" + pods[n%len(pods)].Metadata.Namespace + "/pods?" }
 	var text strings.Builder
 	out := io.MultiWriter(b.out, &text)
-	fmt.Fprintf(out, "`%s` on %s; %s pods of 7 KB in 100 namespaces.\n", waitsCommand, machine(), thousands(waitsPods))
+	fmt.Fprintf(out, "`%s` on %s; %s pods of 7 KB in 100 namespaces.\n", waitsCommand, currentConditions(), thousands(waitsPods))
 	_, err = b.withWrites(ctx, unmirrored, func() error {
 		table := newTable(out, "", "median wait in ms", "direct", "with weir", "weir's source")
 		for _, row := range []waitRow{

@@ -92,7 +92,7 @@ func runWeights(ctx context.Context, s settings) error {
 		if err != nil {
 			return fmt.Errorf("fill the cluster: %w", err)
 		}
-		w := weights{MeasuredOn: fmt.Sprintf("%s; kube-apiserver %s", machine(), version.GitVersion)}
+		w := weights{MeasuredOn: fmt.Sprintf("%s; kube-apiserver %s", currentConditions(), version.GitVersion)}
 		meter, err := newWeightMeter(ctx, b.A)
 		if err != nil {
 			return err
