@@ -102,6 +102,7 @@ var gatePlans = []plan{
 	{name: "guides", dir: "guides", seconds: 105, waits: true, programs: []string{"controllers"}, needs: []*tool{helm, curl, openssl}, needsWeir: true},
 	{name: "generator", dir: "generator", seconds: 30, waits: true, needsWeir: true},
 	{name: "inputs", dir: "inputs", seconds: 20, needsWeir: true},
+	{name: "bench/chart", module: "tests/real/bench/chart", dir: "..."},
 	{name: "deploy", dir: "deploy", seconds: 79, needs: []*tool{helm, promtool}},
 	{name: "forwarder", dir: "forwarder", waits: true, threads: "12", skip: scriptTests, needs: []*tool{haproxy}},
 	{name: "node-script", dir: "forwarder", seconds: 60, waits: true, threads: "8", only: scriptTests, needs: []*tool{haproxy}},

@@ -96,6 +96,7 @@ func goSteps(s settings, plans []plan) (steps []step) {
 			step{name: "gofmt", args: []string{"sh", "-c", `unformatted=$("$(go env GOROOT)/bin/gofmt" -l tests/real controllers/go) && ! echo "$unformatted" | grep .`}},
 			step{name: "go vet", args: []string{"go", "-C", "tests/real", "vet", "./..."}},
 			step{name: "go vet of controllers/go", args: []string{"go", "-C", "controllers/go", "vet", "./..."}},
+			step{name: "go vet of bench/chart", args: []string{"go", "-C", "tests/real/bench/chart", "vet", "./..."}},
 		)
 	}
 	return steps
