@@ -116,7 +116,7 @@ bench-all: bench-cluster bench bench-definitions bench-events bench-largest benc
 	tests/with-build-cache.sh $(CARGO) test --profile real --quiet --workspace --lib webhook_time -- --ignored --nocapture
 
 bench-controllers: export WEIR_BIN ?= $(CURDIR)/target/release/weir
-bench-controllers: $(if $(WEIR_BIN),,build) ## memory and received bytes of a sharded controller's replicas, against the unsharded leader
+bench-controllers: $(BENCHED) ## memory and received bytes of a sharded controller's replicas, against the unsharded leader
 	tests/with-build-cache.sh $(CARGO) build --profile real --quiet --workspace --example sharded_member --example measured_operator
 	tests/real/install-newest.sh > /dev/null
 	tests/with-build-cache.sh go -C tests/real test ./jobset -run '^$$' -bench JobSetCost -benchtime 1x -timeout 1h
