@@ -21,6 +21,7 @@ import (
 type loop struct {
 	*Member
 	heartbeat uint64
+	sentWakes uint64
 	overdue   *time.Timer
 	deadline  *time.Timer
 	finished  bool
@@ -185,12 +186,10 @@ func (l *loop) decide(read *lease, isShuttingDown bool) decision {
 func (l *loop) patch(ctx context.Context, read *lease, d decision) error {
 	ctx, cancel := context.WithTimeout(ctx, l.state.times.timeout)
 	defer cancel()
-	l.heartbeat++
 	sent := l.now()
-	next := beat{l.heartbeat, l.takeWake()}
+	next := l.nextBeat()
 	response, err := l.leases.Patch(ctx, l.group, types.JSONPatchType, read.patch(l.Name(), next, d), metav1.PatchOptions{})
-	if err != nil {
-		l.addWake(next.wake)
+	if l.beatEnded(next, err); err != nil {
 		return err
 	}
 	written, err := parseLease(response.ObjectMeta)

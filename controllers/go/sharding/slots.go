@@ -17,11 +17,15 @@ import (
 const slotCount = 256
 
 // SlotOf returns the slot of a uid: the top byte of its 64-bit FNV-1a hash.
-func SlotOf(uid types.UID) uint8 {
+func SlotOf(uid types.UID) uint8 { return slotOfHash(hashOf(uid)) }
+
+func hashOf(uid types.UID) uint64 {
 	hash := fnv.New64a()
 	hash.Write([]byte(uid))
-	return uint8(hash.Sum64() >> 56)
+	return hash.Sum64()
 }
+
+func slotOfHash(hash uint64) uint8 { return uint8(hash >> 56) }
 
 // Slots is a set of slots. The zero value is empty, and values can be compared with ==.
 type Slots struct{ words [slotCount / 64]uint64 }

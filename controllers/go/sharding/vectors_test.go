@@ -5,6 +5,7 @@ package sharding
 import (
 	"cmp"
 	"encoding/json"
+	"maps"
 	"os"
 	"reflect"
 	"slices"
@@ -36,9 +37,10 @@ type vectors struct {
 	BadTables []struct{ Table, Error string }
 	Wakes     []struct {
 		Name, Last, Current string
-		Slots               Slots
-		Since               int64
+		Recent              Slots
+		Hashes              []uint64
 	}
+	Beats     []string
 	Decisions []struct {
 		Name  string
 		State struct {
@@ -69,7 +71,7 @@ func readVectors(t *testing.T) (v vectors) {
 	text, err := os.ReadFile("../../vectors.json")
 	must(t, err)
 	must(t, json.Unmarshal(text, &v))
-	if min(len(v.Slots), len(v.Sets), len(v.BadTables), len(v.Wakes), len(v.Decisions)) == 0 {
+	if min(len(v.Slots), len(v.Sets), len(v.BadTables), len(v.Wakes), len(v.Beats), len(v.Decisions)) == 0 {
 		t.Fatal("a section of the vectors is empty")
 	}
 	return v
@@ -98,9 +100,15 @@ func TestVectorsOfSlotsAndTables(t *testing.T) {
 }
 
 func TestVectorsOfWakes(t *testing.T) {
-	for _, c := range readVectors(t).Wakes {
-		if got := wakeBetween(c.Last, c.Current, time.Unix(10_000, 0)); got != (Wake{c.Slots, c.Since}) {
-			t.Errorf("%s: got %v since %d", c.Name, got.slots, got.since)
+	v := readVectors(t)
+	for _, text := range v.Beats {
+		if got := parseBeat(text).String(); got != text {
+			t.Errorf("%q has become %q", text, got)
+		}
+	}
+	for _, c := range v.Wakes {
+		if got := wakeBetween(c.Last, c.Current); got.recent != c.Recent || !slices.Equal(slices.Sorted(maps.Keys(got.hashes)), c.Hashes) {
+			t.Errorf("%s: got %v and %v", c.Name, got.recent, got.hashes)
 		}
 	}
 }

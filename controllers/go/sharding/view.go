@@ -34,6 +34,8 @@ func (i *informer) AwaitWhole(ctx context.Context) {
 	}
 }
 
+func (i *informer) CheckRights(ctx context.Context) error { return i.source.member.checkRights(ctx) }
+
 func (i *informer) IsInPart(item any) bool { return i.source.key.isIn(*i.source.part.Load(), item) }
 
 // isIn is also true for an item of which a transform has removed the metadata.

@@ -6,7 +6,9 @@
 package sharding
 
 import (
+	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,114 +17,184 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// recentAge is the age up to which objects are woken when a wake may have been lost. It outlasts the grace period of most pods.
-// Without a bound, each step of a rolling update would reconcile every object of the group.
-const recentAge = 10 * time.Minute
+const (
+	// recentAge is the age up to which objects are woken when a wake may have been lost. It outlasts the grace period of most
+	// pods. Without a bound, each step of a rolling update would reconcile every object of the group.
+	recentAge = 10 * time.Minute
+	// maxWoken objects take 1.7 kB of a heartbeat, and so 54 kB of the Lease of 32 members.
+	maxWoken = 100
+)
 
-// Wake names objects that should be reconciled again. It has a fixed size, and so may name more objects than it is meant for.
+// Wake names objects that should be reconciled again.
 type Wake struct {
-	slots Slots
-	// since is the earliest creation time, in Unix seconds.
-	since int64
+	// hashes has the hash of each woken object's uid.
+	hashes map[uint64]bool
+	// recent has the slots whose recent objects may have missed a wake.
+	recent Slots
 }
 
-// Has reports whether the wake names the object.
-func (w Wake) Has(primary metav1.Object) bool {
-	created := primary.GetCreationTimestamp()
-	// A transform may have removed the time.
-	return w.slots.Has(SlotOf(primary.GetUID())) && (created.IsZero() || created.Unix() >= w.since)
+// Has reports whether a child of the object's predecessor has changed or gone.
+func (w Wake) Has(primary metav1.Object) bool { return w.hashes[hashOf(primary.GetUID())] }
+
+// MayHave reports whether that may have happened unseen, as while the child's slot moved. It is true only for objects that are
+// up to ten minutes old, most of which have no predecessor.
+func (w Wake) MayHave(primary metav1.Object) bool {
+	return w.recent.Has(SlotOf(primary.GetUID())) && isRecent(primary)
 }
 
-func (w Wake) isEmpty() bool { return w.slots.Len() == 0 }
+// isRecent is also true if a transform has removed the time.
+func isRecent(o metav1.Object) bool {
+	created := o.GetCreationTimestamp()
+	return created.IsZero() || time.Since(created.Time) < recentAge
+}
 
-func (w Wake) union(other Wake) Wake {
-	if w.isEmpty() {
-		return other
-	} else if other.isEmpty() {
-		return w
+func (w Wake) isEmpty() bool { return len(w.hashes) == 0 && w.recent.Len() == 0 }
+
+func (w *Wake) addHash(hash uint64) {
+	if w.hashes == nil {
+		w.hashes = map[uint64]bool{}
 	}
-	return Wake{w.slots.union(other.slots), min(w.since, other.since)}
+	w.hashes[hash] = true
 }
 
-func recentWake(slots Slots, now time.Time) Wake { return Wake{slots, now.Add(-recentAge).Unix()} }
+func (w *Wake) add(other Wake) {
+	w.recent = w.recent.union(other.recent)
+	for hash := range other.hashes {
+		w.addHash(hash)
+	}
+}
 
-// beat is the value of a heartbeat: "96", or with a wake "96 3,140 1767225600".
+// take removes and returns as much as one heartbeat has room for.
+func (w *Wake) take() Wake {
+	taken := Wake{recent: w.recent}
+	w.recent = Slots{}
+	for hash := range w.hashes {
+		if len(taken.hashes) == maxWoken {
+			break
+		}
+		taken.addHash(hash)
+		delete(w.hashes, hash)
+	}
+	return taken
+}
+
+// within drops what concerns no object of the slots.
+func (w Wake) within(slots Slots) Wake {
+	kept := Wake{recent: w.recent.intersect(slots)}
+	for hash := range w.hashes {
+		if slots.Has(slotOfHash(hash)) {
+			kept.addHash(hash)
+		}
+	}
+	return kept
+}
+
+// beat is the value of a heartbeat, such as "96", "97 1 0-127 af63dc4c8601ec8c" or "98 1".
 type beat struct {
+	// count differs in each patch that the member sends.
 	count uint64
+	// wakes counts the heartbeats that had a wake, with this one.
+	wakes uint64
 	wake  Wake
 }
 
+// none stands for an empty field.
+const none = "-"
+
 func (b beat) String() string {
-	if b.wake.isEmpty() {
+	if b.wakes == 0 {
 		return strconv.FormatUint(b.count, 10)
+	} else if b.wake.isEmpty() {
+		return fmt.Sprint(b.count, b.wakes)
 	}
-	return fmt.Sprintf("%d %v %d", b.count, b.wake.slots, b.wake.since)
+	var hashes []string
+	for _, hash := range slices.Sorted(maps.Keys(b.wake.hashes)) {
+		hashes = append(hashes, strconv.FormatUint(hash, 16))
+	}
+	return fmt.Sprintf("%d %d %s %s", b.count, b.wakes, cmp.Or(b.wake.recent.String(), none), cmp.Or(strings.Join(hashes, ","), none))
 }
 
 // parseBeat ignores what it cannot read, since any change of the text is a sign of life.
 func parseBeat(text string) (b beat) {
-	fields := strings.Fields(text)
-	if len(fields) > 0 {
-		b.count, _ = strconv.ParseUint(fields[0], 10, 64)
+	var fields [4]string
+	copy(fields[:], strings.Fields(text))
+	b.count, _ = strconv.ParseUint(fields[0], 10, 64)
+	b.wakes, _ = strconv.ParseUint(fields[1], 10, 64)
+	if b.wake.recent.UnmarshalText([]byte(fields[2])) != nil {
+		b.wake.recent = Slots{}
 	}
-	var slots Slots
-	if len(fields) >= 3 && slots.UnmarshalText([]byte(fields[1])) == nil {
-		if since, err := strconv.ParseInt(fields[2], 10, 64); err == nil {
-			b.wake = Wake{slots, since}
+	for digits := range strings.SplitSeq(fields[3], ",") {
+		if hash, err := strconv.ParseUint(digits, 16, 64); err == nil {
+			b.wake.addHash(hash)
 		}
 	}
 	return b
 }
 
 // wakeBetween returns what a member has asked for since its last heartbeat that was read.
-func wakeBetween(last, current string, now time.Time) Wake {
+func wakeBetween(last, current string) Wake {
 	if last == current {
 		return Wake{}
 	}
 	b := parseBeat(current)
-	if b.count > parseBeat(last).count+1 {
-		// A heartbeat that was not read may have had a wake.
-		return b.wake.union(recentWake(allSlots, now))
+	seen := parseBeat(last).wakes
+	if !b.wake.isEmpty() {
+		seen++
+	}
+	if b.wakes > seen {
+		b.wake.recent = allSlots
 	}
 	return b.wake
 }
 
 // Wake asks the member that owns the object to reconcile it again. The request goes out with the next heartbeat, within about
-// five seconds. Call it for an object with the name of a deleted one, when a child of the deleted object changes or goes.
+// five seconds. Call it for an object with the name of a deleted one, when a child of the deleted object goes.
 func (m *Member) Wake(primary metav1.Object) {
-	m.addWake(Wake{Slots{}.with(SlotOf(primary.GetUID())), primary.GetCreationTimestamp().Unix()})
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	// Only older objects wait for a later heartbeat, so there are never more than the group has.
+	if len(m.unsentWake.hashes) >= maxWoken && isRecent(primary) {
+		m.unsentWake.recent = m.unsentWake.recent.with(SlotOf(primary.GetUID()))
+	} else {
+		m.unsentWake.addHash(hashOf(primary.GetUID()))
+	}
 }
 
-// OnWake calls enqueue with the wakes of all members. The function should enqueue each cached primary object that the wake has,
-// and must not block.
-//
-// No member sees a child go while the child's slot moves. So if the group has an [Owned] kind, a member that opens slots wakes
-// the objects of all other slots that are up to ten minutes old.
+// OnWake calls enqueue with the wakes of all members. The function should enqueue each cached primary object that the wake has
+// or may have, and must not block.
 func (m *Member) OnWake(enqueue func(Wake)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.onWake = append(m.onWake, enqueue)
 }
 
-func (m *Member) addWake(w Wake) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.unsentWake = m.unsentWake.union(w)
+// nextBeat takes the unsent wake. The caller must report the patch's outcome to beatEnded.
+func (l *loop) nextBeat() beat {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.heartbeat++
+	b := beat{count: l.heartbeat, wakes: l.sentWakes, wake: l.unsentWake.take()}
+	if !b.wake.isEmpty() {
+		b.wakes++
+	}
+	return b
 }
 
-func (m *Member) takeWake() (w Wake) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	w, m.unsentWake = m.unsentWake, Wake{}
-	return w
+func (l *loop) beatEnded(b beat, err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if err == nil {
+		l.sentWakes = b.wakes
+	} else {
+		l.unsentWake.add(b.wake)
+	}
 }
 
-// wakeAfterOpening makes up for the events that nobody has seen in the opened slots. The caller holds the lock.
+// wakeAfterOpening makes up for the children's events that nobody has seen in the opened slots. The caller holds the lock.
 func (m *Member) wakeAfterOpening(opened Slots) {
 	for cache := range m.caches {
 		if !cache.isPrimary && opened.Len() > 0 {
-			m.unsentWake = m.unsentWake.union(recentWake(allSlots.minus(opened), time.Now()))
-			return
+			m.unsentWake.add(Wake{recent: allSlots.minus(opened)})
 		}
 	}
 }
@@ -132,10 +204,10 @@ func (m *Member) receiveWakes(l *lease) {
 	m.mu.Lock()
 	var all Wake
 	for name := range l.Members {
-		all = all.union(wakeBetween(m.state.seen.heartbeats[name].value, l.annotations[heartbeatPrefix+name], time.Now()))
+		all.add(wakeBetween(m.state.seen.heartbeats[name].value, l.annotations[heartbeatPrefix+name]))
 	}
 	// The objects of any other slot are enqueued when it opens.
-	all.slots = all.slots.intersect(m.open)
+	all = all.within(m.open)
 	callbacks := slices.Clone(m.onWake)
 	m.mu.Unlock()
 	if !all.isEmpty() {

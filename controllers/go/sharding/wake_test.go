@@ -3,11 +3,14 @@
 package sharding
 
 import (
+	"fmt"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 )
 
 // wakeCounter counts the wakes of an object in a slot of one member.
@@ -24,11 +27,19 @@ func countWakes(m *testMember, age time.Duration) *wakeCounter {
 	}
 	m.mu.Unlock()
 	m.OnWake(func(w Wake) {
-		if w.Has(&c.object) {
+		if w.Has(&c.object) || w.MayHave(&c.object) {
 			c.count.Add(1)
 		}
 	})
 	return c
+}
+
+func otherUIDIn(slot uint8) types.UID {
+	for n := 0; ; n++ {
+		if uid := types.UID(fmt.Sprint(n, "-another-uid")); SlotOf(uid) == slot {
+			return uid
+		}
+	}
 }
 
 func withOwnedKind(m *testMember) { m.caches[&progress{epoch: 1 << 32}] = true }
@@ -37,7 +48,8 @@ func TestWakeArrivesOnceAlsoAfterAFailedPatch(t *testing.T) {
 	inGroup(t, func(t *testing.T, g *testGroup) {
 		a, b := g.start("a"), g.start("b")
 		g.pass(40)
-		old := countWakes(b, time.Hour)
+		old, bystander := countWakes(b, time.Hour), countWakes(b, time.Minute)
+		bystander.object.UID = otherUIDIn(SlotOf(old.object.UID))
 		a.Wake(&old.object)
 		g.pass(30)
 		if got := old.count.Load(); got != 1 {
@@ -49,8 +61,8 @@ func TestWakeArrivesOnceAlsoAfterAFailedPatch(t *testing.T) {
 		g.pass(7)
 		a.refusesPatches.Store(false)
 		g.pass(30)
-		if got := old.count.Load(); got != 2 {
-			t.Errorf("the object was woken %d times", got)
+		if got := old.count.Load(); got != 2 || bystander.count.Load() != 0 {
+			t.Errorf("the object was woken %d times, and another of its slot %d times", got, bystander.count.Load())
 		}
 	})
 }
@@ -67,6 +79,36 @@ func TestRecentObjectsAreWokenWhenAnotherSlotHasMoved(t *testing.T) {
 		g.pass(25)
 		if late := recent.count.Load(); early != 0 || late == 0 || old.count.Load() != 0 {
 			t.Errorf("the recent object was woken %d times before the move and %d in all, the old one %d times", early, late, old.count.Load())
+		}
+	})
+}
+
+func TestManyWakesAllArriveInHeartbeatsOfBoundedSize(t *testing.T) {
+	inGroup(t, func(t *testing.T, g *testGroup) {
+		a := g.start("a")
+		g.pass(30)
+		var objects []*metav1.ObjectMeta
+		for i := range 5 * maxWoken {
+			created := time.Now().Add(-time.Duration(i%2) * time.Hour)
+			objects = append(objects, &metav1.ObjectMeta{UID: types.UID(fmt.Sprint(i, "-uid")), CreationTimestamp: metav1.NewTime(created)})
+			a.Wake(objects[i])
+		}
+		var woken sync.Map
+		a.OnWake(func(w Wake) {
+			if len(w.hashes) > maxWoken {
+				t.Errorf("a heartbeat has %d objects", len(w.hashes))
+			}
+			for _, o := range objects {
+				if w.Has(o) || w.MayHave(o) {
+					woken.Store(o, true)
+				}
+			}
+		})
+		g.pass(30)
+		for _, o := range objects {
+			if _, isWoken := woken.Load(o); !isWoken {
+				t.Fatalf("%s was not woken", o.UID)
+			}
 		}
 	})
 }

@@ -107,13 +107,13 @@ func TestRequestThatPredicatesWouldNotRepeatWaitsForItsSlot(t *testing.T) {
 }
 
 func TestWaitingRequestsAreBounded(t *testing.T) {
-	var waiting requestSet
+	var waiting waitingRequests
 	request := func(i int) reconcile.Request { return reconcile.Request{NamespacedName: key(strconv.Itoa(i))} }
-	for i := range 2*requestGeneration + 1 {
+	for i := range 2*waitingGeneration + 1 {
 		waiting.add(request(i))
 	}
-	waiting.remove(request(requestGeneration))
-	if all := waiting.all(); len(all) != requestGeneration || slices.Contains(all, request(0)) {
+	waiting.remove(request(waitingGeneration))
+	if all := waiting.all(); len(all) != waitingGeneration || slices.Contains(all, request(0)) {
 		t.Errorf("%d requests wait", len(all))
 	}
 }

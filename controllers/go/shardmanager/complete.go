@@ -52,8 +52,7 @@ func (g *Group) Build(mgr manager.Manager, b *builder.Builder, primary client.Ob
 	// The program may have given the builder a wrapper of mgr.
 	target := *buildersManager
 	*buildersManager = building{target}
-	gated := &gate{group: g, kind: k, inner: reconciler}
-	built, err := b.WatchesRawSource(source).Build(gated)
+	built, err := b.WatchesRawSource(source).Build(g.gate(k, reconciler))
 	*buildersManager = target
 	if err != nil {
 		return nil, err
@@ -62,7 +61,7 @@ func (g *Group) Build(mgr manager.Manager, b *builder.Builder, primary client.Ob
 		return nil, fmt.Errorf("sharding: the controller of %T would run in the leader only; give it the option NeedLeaderElection: false", primary)
 	}
 	g.mu.Lock()
-	k.gates = append(k.gates, gated)
+	k.gates++
 	g.sources = append(g.sources, source)
 	g.mu.Unlock()
 	g.readyOnce.Do(func() {

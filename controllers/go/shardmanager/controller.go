@@ -61,20 +61,19 @@ func (g *Group) Gate(primary client.Object, inner reconcile.Reconciler) reconcil
 			return reconcile.Result{}, reconcile.TerminalError(mistake)
 		})
 	}
-	added := &gate{group: g, kind: k, inner: inner}
-	k.gates = append(k.gates, added)
-	return added
+	k.gates++
+	return g.gate(k, inner)
+}
+
+func (g *Group) gate(k *kind, inner reconcile.Reconciler) reconcile.Reconciler {
+	return &gate{group: g, kind: k, inner: inner}
 }
 
 type gate struct {
-	group *Group
-	kind  *kind
-	inner reconcile.Reconciler
-	// waiting has the requests that were not admitted, until their slot opens in this member. A take-over finds the objects of a
-	// slot in the cache, but not a name without an object, or a request that only an event of a channel has caused.
-	waiting requestSet
-	// reconciled has the requests for cached objects that were admitted.
-	reconciled requestSet
+	group   *Group
+	kind    *kind
+	inner   reconcile.Reconciler
+	waiting waitingRequests
 }
 
 func (g *gate) Reconcile(ctx context.Context, request reconcile.Request) (reconcile.Result, error) {
@@ -90,11 +89,9 @@ func (g *gate) Reconcile(ctx context.Context, request reconcile.Request) (reconc
 	for _, object := range cached {
 		if ctx, done, ok := g.group.admit(ctx, g.kind, object); ok {
 			defer done()
-			g.reconciled.add(request)
 			return g.call(ctx, request)
 		}
 	}
-	g.reconciled.remove(request)
 	if deleted := g.kind.tombstone(request.NamespacedName); deleted != nil {
 		if ctx, done, ok := g.group.admit(ctx, g.kind, deleted); ok {
 			defer done()
@@ -266,7 +263,13 @@ func (s *opened) Start(ctx context.Context, queue workqueue.TypedRateLimitingInt
 			}
 		}()
 	})
-	s.group.member.OnWake(func(w sharding.Wake) { go s.wake(w) })
+	s.group.member.OnWake(func(w sharding.Wake) {
+		go func() {
+			if err := s.wake(ctx, w); err != nil && ctx.Err() == nil {
+				s.group.fail(err)
+			}
+		}()
+	})
 	context.AfterFunc(ctx, func() {
 		s.group.fail(fmt.Errorf("sharding: the controller of %s has stopped; keep it running for as long as the manager", s.name))
 	})

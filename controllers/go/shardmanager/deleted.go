@@ -162,7 +162,11 @@ func (h tombstoneHandler) OnAdd(item any, isInInitialList bool) {
 }
 
 func (h tombstoneHandler) OnUpdate(old, item any) {
-	h.noteChange(old)
+	if isLeavingItsOwner(objectOf(old), objectOf(item)) {
+		h.noteLeaving(old)
+	} else {
+		h.noteChild(old)
+	}
 	h.noteChild(item)
 	h.next.OnUpdate(old, item)
 }
@@ -174,7 +178,7 @@ func (h tombstoneHandler) OnDelete(item any) {
 		// The events of its children may have come first, while the object was still cached.
 		h.cache.group.lookForSuccessor(h.kind, client.ObjectKeyFromObject(last), last.GetUID())
 	}
-	h.noteChange(last)
+	h.noteLeaving(last)
 	h.next.OnDelete(item)
 }
 
@@ -184,8 +188,8 @@ func (h tombstoneHandler) noteChild(item any) {
 	}
 }
 
-// noteChange is noteChild for an event that the owner's successor may wait for. Every member gets those of an undeclared kind.
-func (h tombstoneHandler) noteChange(item any) {
+// noteLeaving is noteChild for an event that the owner's successor may wait for. Every member gets those of an undeclared kind.
+func (h tombstoneHandler) noteLeaving(item any) {
 	if child, hasMetadata := item.(metav1.Object); hasMetadata && !h.isPrimary() {
 		if k, key := h.cache.buryOwner(child); k != nil && h.kind != nil {
 			h.cache.group.lookForSuccessor(k, key, metav1.GetControllerOfNoCopy(child).UID)

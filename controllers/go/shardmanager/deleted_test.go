@@ -142,7 +142,7 @@ func newDeletion(t *testing.T) deletion {
 
 // reconcile passes a request to a controller with this result, and reports whether the gate has called it.
 func (d deletion) reconcile(result reconcile.Result, steps ...func()) (isCalled bool) {
-	_, _ = d.group.Gate(pod, reconcile.Func(func(context.Context, reconcile.Request) (reconcile.Result, error) {
+	_, _ = d.group.gate(d.kind, reconcile.Func(func(context.Context, reconcile.Request) (reconcile.Result, error) {
 		isCalled = true
 		for _, step := range steps {
 			step()

@@ -89,7 +89,7 @@ type kind struct {
 	key       sharding.Key
 	gvk       schema.GroupVersionKind
 	informers []*partInformer
-	gates     []*gate
+	gates     int
 	// hasOnlyChildren is set by [OnlyChildren].
 	hasOnlyChildren bool
 	// isReferenced is set when a sharded controller watches the kind other than by For or Owns.

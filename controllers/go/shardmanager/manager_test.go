@@ -83,6 +83,9 @@ func TestMemberThatCannotWorkNeverJoins(t *testing.T) {
 			r.complete(r.pods().WatchesRawSource(unsynced{}).WithOptions(brief), r.recorder(""))
 		}},
 		{"no list", "list secrets", "grant get, list and watch", func(r *rig) { r.complete(r.pods().Owns(secret), r.recorder("")) }},
+		{"no list of a kind that is needed whole", "list secrets", "grant get, list and watch", func(r *rig) {
+			r.complete(r.pods().Owns(secret, builder.MatchEveryOwner), r.recorder(""))
+		}},
 		{"no watch", "watch pods", "grant get, list and watch", func(r *rig) { r.complete(r.pods(), r.recorder("")) }},
 		{"a second controller lacks Opened", "", "add WatchesRawSource", func(r *rig) {
 			r.complete(r.pods(), r.recorder(""))

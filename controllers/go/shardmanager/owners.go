@@ -39,5 +39,5 @@ func (g *Group) isOtherOwner(owner metav1.OwnerReference) bool {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
 	k := g.kinds[schema.FromAPIVersionAndKind(owner.APIVersion, owner.Kind).GroupKind()]
-	return k != nil && len(k.gates) > 0
+	return k != nil && k.gates > 0
 }

@@ -18,6 +18,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -61,6 +62,8 @@ type rig struct {
 	manager manager.Manager
 	stop    context.CancelFunc
 	result  chan error
+	// isOverloaded gives a forbidden request 503 in place of 403.
+	isOverloaded atomic.Bool
 
 	mu        sync.Mutex
 	lease     coordinationv1.Lease
@@ -224,7 +227,11 @@ func (r *rig) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 	case kind == "" || query.Has("sendInitialEvents"):
 		w.WriteHeader(http.StatusBadRequest)
 	case !r.allows(resource, name, request):
-		w.WriteHeader(http.StatusForbidden)
+		if r.isOverloaded.Load() {
+			w.WriteHeader(http.StatusServiceUnavailable)
+		} else {
+			w.WriteHeader(http.StatusForbidden)
+		}
 	case name != "":
 		if i := slices.IndexFunc(objects, func(o *metav1.PartialObjectMetadata) bool { return o.Name == name }); i >= 0 {
 			send(objects[i])
@@ -271,7 +278,10 @@ func (r *rig) serveLease(request *http.Request) *coordinationv1.Lease {
 	if request.Method == http.MethodGet {
 		r.beats++
 		r.lease.Annotations["heartbeat.weir.dev/other"] = strconv.Itoa(r.beats) + r.wake
-		r.wake = ""
+		// The count of wakes stays.
+		if fields := strings.Fields(r.wake); len(fields) > 0 {
+			r.wake = " " + fields[0]
+		}
 	}
 	if request.Method == http.MethodPatch {
 		stored, _ := json.Marshal(r.lease)

@@ -84,9 +84,9 @@ func (g *Group) checkControllers() error {
 		return g.mistake
 	}
 	for name, k := range g.kinds {
-		if sources := g.countSources(k); len(k.gates) > 0 && sources == 0 {
+		if sources := g.countSources(k); k.gates > 0 && sources == 0 {
 			return errNoSource(name.String())
-		} else if sources > 0 && len(k.gates) == 0 {
+		} else if sources > 0 && k.gates == 0 {
 			return errNoGate(name.String())
 		}
 	}
@@ -140,7 +140,7 @@ func (g *Group) checkSourceCounts() error {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
 	for name, k := range g.kinds {
-		if len(k.gates) > g.countSources(k) {
+		if k.gates > g.countSources(k) {
 			return errNoSource(name.String())
 		}
 	}
@@ -179,7 +179,7 @@ func (s *opened) awaitWorkers(ctx context.Context) error {
 			continue
 		}
 		g.mu.RLock()
-		lacksGate := len(s.kind.gates) < g.countSources(s.kind)
+		lacksGate := s.kind.gates < g.countSources(s.kind)
 		g.mu.RUnlock()
 		if lacksGate {
 			return errNoGate(s.name)

@@ -1,4 +1,4 @@
-// Wakes an object that was created again when a child of its predecessor changes or goes.
+// Wakes an object that was created again when a child of its predecessor goes.
 //
 // Without sharding, the child's event enqueues the name. But the child has the slot of the predecessor's uid. So the member that
 // sees the event asks the server who has the name now, and has that object's member woken through the Lease.
@@ -7,13 +7,15 @@ package shardmanager
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/util/workqueue"
 	"sigs.k8s.io/controller-runtime/pkg/client"
-	"sigs.k8s.io/controller-runtime/pkg/handler"
+	"sigs.k8s.io/controller-runtime/pkg/reconcile"
 
 	"weir.dev/controllers/sharding"
 )
@@ -21,8 +23,8 @@ import (
 const (
 	// gatherDelay lets the deletions of an object and of its children share one get.
 	gatherDelay = time.Second
-	// maxRetries takes 11 minutes with the default backoff. So the queue holds at most the names that were deleted in that time.
-	maxRetries = 17
+	// maxRetries takes four minutes, from a delay of one second. So the queue holds at most the names of that time.
+	maxRetries = 8
 )
 
 // freedName is the name of a primary object that has been deleted.
@@ -35,7 +37,7 @@ type freedNames = workqueue.TypedRateLimitingInterface[freedName]
 
 // findSuccessors returns a queue whose names are looked up until the member leaves.
 func (g *Group) findSuccessors() freedNames {
-	names := workqueue.NewTypedRateLimitingQueue(workqueue.DefaultTypedControllerRateLimiter[freedName]())
+	names := workqueue.NewTypedRateLimitingQueue(workqueue.NewTypedItemExponentialFailureRateLimiter[freedName](time.Second, time.Hour))
 	context.AfterFunc(g.stopping, names.ShutDown)
 	for range maxChecks {
 		go func() {
@@ -73,29 +75,42 @@ func (g *Group) wakeSuccessor(name freedName) error {
 	return err
 }
 
-// wake enqueues only objects that the controller has reconciled before. No other object can be waiting, and the controller's
-// predicates may exclude it.
-func (s *opened) wake(w sharding.Wake) {
-	if !slices.ContainsFunc(s.allHandlers(), func(h controllerHandler) bool { return h.kind != nil && h.kind.key == sharding.Owned }) {
-		return
+// isLeavingItsOwner is true for the updates that happen to the children of a deleted object. Other children of an owner that is
+// not cached, as one outside the cache's selector, may change all the time.
+func isLeavingItsOwner(old, child client.Object) bool {
+	if old == nil || child == nil {
+		return false
 	}
-	for _, gate := range s.possibleGates() {
-		for _, request := range gate.reconciled.all() {
-			if cached := s.group.cached(s.kind, request.NamespacedName); len(cached) == 0 {
-				gate.reconciled.remove(request)
-			} else if slices.ContainsFunc(cached, w.Has) {
-				s.enqueue(request, handler.LowPriority)
-			}
-		}
-	}
+	owner := metav1.GetControllerOfNoCopy(old)
+	return child.GetDeletionTimestamp() != nil || owner != nil && !metav1.IsControlledBy(child, &metav1.ObjectMeta{UID: owner.UID})
 }
 
-// possibleGates has more than one gate only if a reconciler around the gate has dropped the probe.
-func (s *opened) possibleGates() []*gate {
-	if answered := s.gate.Load(); answered != nil {
-		return []*gate{answered}
+// wake enqueues a successor as its controller's Owns would. An object that only may have missed an event has to pass the
+// predicates of For, as in a take-over.
+func (s *opened) wake(ctx context.Context, w sharding.Wake) error {
+	handlers := s.allHandlers()
+	if !slices.ContainsFunc(handlers, func(h controllerHandler) bool { return h.kind != nil && h.kind.key == sharding.Owned }) {
+		return nil
 	}
-	s.group.mu.RLock()
-	defer s.group.mu.RUnlock()
-	return slices.Clone(s.kind.gates)
+	objects := s.group.objects(s.kind)
+	for _, o := range objects {
+		if w.Has(o) {
+			s.enqueue(reconcile.Request{Namespace: o.GetNamespace(), Name: o.GetName()}, 0)
+		}
+	}
+	if !slices.ContainsFunc(objects, w.MayHave) {
+		return nil
+	}
+	for _, h := range slices.DeleteFunc(handlers, func(h controllerHandler) bool { return !s.isFor(h) }) {
+		events := serialHandler{h.events, h.mu}
+		err := eachObject(ctx, h.informer.Informer, func(any) bool { return false }, func(item any) {
+			if o := objectOf(item); o != nil && w.MayHave(o) {
+				events.OnAdd(item, true)
+			}
+		})
+		if err != nil {
+			return fmt.Errorf("sharding: cannot enqueue the recent %s: %w", s.name, err)
+		}
+	}
+	return nil
 }

@@ -4,12 +4,15 @@ package shardmanager
 
 import (
 	"fmt"
+	"hash/fnv"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/controller-runtime/pkg/builder"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/event"
@@ -17,16 +20,18 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/predicate"
 )
 
-// putAt writes a Pod that was created at a Unix time.
-func (r *rig) putAt(name string, slot uint8, created int64) {
-	r.put("Pod", name, slot)
-	r.edit("Pod", name, func(o *metav1.PartialObjectMetadata) { o.CreationTimestamp = metav1.NewTime(time.Unix(created, 0)) })
+// putAged writes a Pod, and returns the hash of its uid as a heartbeat has it.
+func (r *rig) putAged(name string, slot uint8, age time.Duration) string {
+	hash := fnv.New64a()
+	hash.Write([]byte(r.put("Pod", name, slot).UID))
+	r.edit("Pod", name, func(o *metav1.PartialObjectMetadata) { o.CreationTimestamp = metav1.NewTime(time.Now().Add(-age)) })
+	return strconv.FormatUint(hash.Sum64(), 16)
 }
 
 // awaitHeartbeat waits for a heartbeat of the member under test that has the text.
 func (r *rig) awaitHeartbeat(text string) {
 	r.t.Helper()
-	r.await("a heartbeat with"+text, func() bool {
+	r.await("a heartbeat with "+text, func() bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		return slices.ContainsFunc(r.patches, func(patch string) bool { return strings.Contains(patch, text) })
@@ -36,13 +41,10 @@ func (r *rig) awaitHeartbeat(text string) {
 // awaitOpeningWake waits until the member has sent the wake that follows the opening of its slots.
 func (r *rig) awaitOpeningWake() { r.awaitHeartbeat(" 128-255 ") }
 
-var wakeOfSuccessor = fmt.Sprintf(" %d 1000\"", theirs)
-
 func TestEventOfAPredecessorsChildWakesTheSuccessor(t *testing.T) {
 	t.Parallel()
 	for name, change := range map[string]func(*rig){
 		"deleted": func(r *rig) { r.remove("Secret", "ours") },
-		"changed": func(r *rig) { r.label("Secret", "ours", "done") },
 		"orphaned": func(r *rig) {
 			r.edit("Secret", "ours", func(o *metav1.PartialObjectMetadata) { o.OwnerReferences = nil })
 		},
@@ -54,9 +56,9 @@ func TestEventOfAPredecessorsChildWakesTheSuccessor(t *testing.T) {
 			r.complete(r.pods().Owns(secret), r.recorder(""))
 			r.start()
 			r.awaitOpeningWake()
-			r.putAt("ours", theirs, 1000)
+			successor := r.putAged("ours", theirs, time.Hour)
 			change(r)
-			r.awaitHeartbeat(wakeOfSuccessor)
+			r.awaitHeartbeat(successor)
 		})
 	}
 }
@@ -74,31 +76,44 @@ func TestSuccessorIsWokenIfTheChildsEventOvertakesThePredecessors(t *testing.T) 
 	// The first gets are refused.
 	r.forbid("get pods")
 	r.remove("Pod", "ours")
-	r.putAt("ours", theirs, 1000)
+	successor := r.putAged("ours", theirs, time.Hour)
 	r.await("a retry", func() bool { return r.countRequests("get pods") > 1 })
 	r.forbid("")
-	r.awaitHeartbeat(wakeOfSuccessor)
+	r.awaitHeartbeat(successor)
+}
+
+func TestOnlyAChildThatLeavesItsOwnerCausesALookUp(t *testing.T) {
+	child := func(owner types.UID, deleted *metav1.Time) client.Object {
+		references := []metav1.OwnerReference{{UID: owner, Controller: new(true)}}
+		return &metav1.PartialObjectMetadata{OwnerReferences: references, DeletionTimestamp: deleted}
+	}
+	old := child("a", nil)
+	got := fmt.Sprint(isLeavingItsOwner(old, child("a", nil)), isLeavingItsOwner(old, child("b", nil)), isLeavingItsOwner(old, child("a", new(metav1.Now()))))
+	expectEqual(t, "an edit, an adoption and a finalization", got, "false true true")
 }
 
 func TestWakeReachesOnlyObjectsThatCanBeWaiting(t *testing.T) {
 	r := twoPods(t, manager.Options{})
 	r.remove("Secret", "ours")
-	r.putAt("successor", 2, 1000)
-	r.putAt("older", 2, 999)
-	r.putAt("excluded", 2, 1000)
-	r.putAt("in another slot", 3, 1000)
-	isIncluded := builder.WithPredicates(predicate.NewPredicateFuncs(func(o client.Object) bool { return o.GetName() != "excluded" }))
+	successor := r.putAged("excluded successor", 2, time.Hour)
+	r.putAged("old", 2, time.Hour)
+	r.putAged("recent", 2, time.Minute)
+	r.putAged("excluded", 2, time.Minute)
+	r.putAged("in another slot", 3, time.Minute)
+	last := r.putAged("excluded last", 4, time.Hour)
+	isIncluded := builder.WithPredicates(predicate.NewPredicateFuncs(func(o client.Object) bool { return !strings.HasPrefix(o.GetName(), "excluded") }))
 	r.complete(builder.ControllerManagedBy(r.manager).For(pod, isIncluded).Owns(secret), r.recorder("owner"))
 	r.complete(r.pods(), r.recorder("without children"))
 	r.start()
 	r.awaitOpeningWake()
 	calls, otherCalls := len(r.recorded("owner")), len(r.recorded("without children"))
 
-	for i, wake := range []string{" 2 1000", fmt.Sprintf(" %d 0", ours)} {
+	for i, wake := range []string{" 1 - " + successor, " 2 2 -", " 3 - " + last} {
 		r.mu.Lock()
 		r.wake = wake
 		r.mu.Unlock()
 		r.await("a woken object", func() bool { return len(r.recorded("owner")) > calls+i })
 	}
-	expectEqual(t, "woken", fmt.Sprint(r.recorded("owner")[calls:], r.recorded("without children")[otherCalls:]), "[successor ours] []")
+	woken := fmt.Sprintf("%q %q", r.recorded("owner")[calls:], r.recorded("without children")[otherCalls:])
+	expectEqual(t, "woken", woken, `["excluded successor" "recent" "excluded last"] []`)
 }

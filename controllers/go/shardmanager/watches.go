@@ -113,7 +113,14 @@ func (i routedInformer) AddEventHandlerWithOptions(events toolscache.ResourceEve
 
 // widenForHandler waits for all objects. A controller starts its workers once its handlers have seen what was in the store.
 func (i routedInformer) widenForHandler(reason string) error {
-	return i.cache.group.widenAndWait(i.cache.group.stopping, i.kind, i.form, reason)
+	g := i.cache.group
+	// The member checks its rights only once the workers run.
+	if informers := g.informersOf(i.kind, i.form); len(informers) > 0 && !g.isWhole(i.kind, i.form) {
+		if err := informers[0].whole.CheckRights(g.stopping); err != nil {
+			return err
+		}
+	}
+	return g.widenAndWait(g.stopping, i.kind, i.form, reason)
 }
 
 // ownObjects stands between the informer of an undeclared kind and the handler of an Owns, and drops the events that concern

@@ -108,6 +108,7 @@ func TestUnshardedControllerWaitsForAllObjects(t *testing.T) {
 	r.start()
 	r.awaitSeen("", "ours")
 	// The first list of all objects fails, which leaves the controller time to start too early.
+	r.isOverloaded.Store(true)
 	r.forbid("list pods")
 	lists := r.countRequests("list pods")
 	registry := builder.WithPredicates(predicate.Funcs{CreateFunc: func(e event.CreateEvent) bool {
@@ -117,7 +118,8 @@ func TestUnshardedControllerWaitsForAllObjects(t *testing.T) {
 	r.must(builder.ControllerManagedBy(r.manager).For(pod, registry).Complete(r.recorder("plain", func(context.Context, reconcile.Request) {
 		r.record("known", strings.Join(slices.Sorted(slices.Values(r.recorded("registry"))), " "))
 	})))
-	r.await("a second attempt", func() bool { return r.countRequests("list pods") >= lists+2 })
+	// The first list checks the rights.
+	r.await("a second attempt", func() bool { return r.countRequests("list pods") >= lists+3 })
 	r.forbid("")
 	r.awaitSeen("plain", "ours")
 	expectEqual(t, "the objects at the first reconcile", r.recorded("known")[0], "ours theirs")

@@ -22,7 +22,7 @@ use crate::ownership::{CacheId, Ownership, Target};
 use crate::selector::{Selecting, is_refusal};
 use crate::slots::{Slots, slot_of};
 use crate::successors::{Name, Successors, Suspects};
-use crate::triggers::Triggers;
+use crate::triggers::{Trigger, Triggers};
 use crate::wake::Wake;
 
 /// Triggers that the controller has not taken yet. They share their objects with the store. With more, the cache waits.
@@ -40,7 +40,7 @@ pub(crate) struct Cache<K: Resource<DynamicType = ()> + Clone + 'static> {
     config: watcher::Config,
     writer: Writer<K>,
     pub(crate) store: Store<K>,
-    triggers: mpsc::Sender<Arc<K>>,
+    triggers: mpsc::Sender<Trigger<K>>,
     /// Gone when the program has dropped the triggers.
     pub(crate) polls: Weak<Polls>,
     changed: watch::Receiver<()>,
@@ -64,7 +64,7 @@ where
         // Any other list may come from a cache that lacks the last owner's writes.
         config.list_semantic = ListSemantic::MostRecent;
         config.initial_list_strategy = InitialListStrategy::ListWatch;
-        let suspects = Arc::new(Suspects::default());
+        let suspects = Arc::new(Suspects::new::<K>());
         let primary =
             (key == Key::Primary).then(|| (K::api_version(&()).into_owned(), Arc::clone(&suspects)));
         let id = ownership.add_cache(K::kind(&()).into_owned(), primary);
@@ -89,7 +89,7 @@ where
             has_reported_owner: false,
             suspects,
         };
-        (cache, Triggers { receiver, polls, key, openings })
+        (cache, Triggers { receiver, is_woken: Arc::default(), polls, key, openings })
     }
 
     pub(crate) async fn run(mut self) {
@@ -102,6 +102,7 @@ where
             ownership: Arc::clone(&self.ownership),
             suspects: Arc::clone(&self.suspects),
             api: self.api.clone(),
+            config: self.config.clone(),
             store: self.store.clone(),
         };
         let follow = async {
@@ -293,7 +294,10 @@ where
         let is_kept =
             |uid: &str| new.as_deref().is_some_and(|new| self.key.uids(new).any(|kept| kept == uid));
         let has_lost_uid = old.as_deref().is_some_and(|old| !self.key.uids(old).all(is_kept));
-        if let Some(old) = old.as_deref().filter(|_| self.key != Key::Primary || has_lost_uid) {
+        // Other children of an owner that is not cached, as one outside the selector, may change all the time.
+        let is_finalized = new.as_deref().is_some_and(|new| new.meta().deletion_timestamp.is_some());
+        if let Some(old) = old.as_deref().filter(|_| has_lost_uid || is_finalized && self.key != Key::Primary)
+        {
             self.note_suspects(old, open);
         }
         // An owner must hear of a child that it has lost.
@@ -301,7 +305,7 @@ where
         for object in [lost, new].into_iter().flatten() {
             if self.key.is_in(open, &*object) {
                 // The program may have dropped the triggers.
-                let _ = self.triggers.send(object).await;
+                let _ = self.triggers.send(Trigger { object, is_woken: false }).await;
             }
         }
     }
@@ -328,10 +332,14 @@ where
     }
 
     async fn enqueue(&self, opened: Slots, woken: Wake) {
-        if self.key == Key::Primary && !opened.union(woken.slots).is_empty() {
-            for object in self.store.state() {
-                let slots = if woken.has(object.meta()) { woken.slots } else { opened };
-                self.trigger(None, Some(object), slots).await;
+        if self.key != Key::Primary || opened.is_empty() && woken.is_empty() {
+            return;
+        }
+        for object in self.store.state() {
+            if self.key.is_in(opened, &*object) {
+                self.trigger(None, Some(object), opened).await;
+            } else if woken.has(object.meta()) {
+                let _ = self.triggers.send(Trigger { object, is_woken: true }).await;
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use crate::slots::{SLOT_COUNT, Slots};
 use crate::table::{Change, Entry, Lease, Members, free_slots};
@@ -84,12 +84,13 @@ struct Heartbeat {
 
 impl Observations {
     /// The wakes in a Lease that has not been observed yet.
-    pub(crate) fn new_wakes(&self, lease: &Lease, now: SystemTime) -> Wake {
-        let of_member = |name: &String| {
+    pub(crate) fn new_wakes(&self, lease: &Lease) -> Wake {
+        let mut all = Wake::default();
+        for name in lease.members.keys() {
             let last = self.heartbeats.get(name).and_then(|last| last.value.as_deref()).unwrap_or_default();
-            Wake::between(last, lease.heartbeat(name).map_or("", String::as_str), now)
-        };
-        lease.members.keys().map(of_member).fold(Wake::default(), Wake::union)
+            all.add(&Wake::between(last, lease.heartbeat(name).map_or("", String::as_str)));
+        }
+        all
     }
 
     /// Must be given a time after the response, so that no age is overestimated.

@@ -13,7 +13,7 @@ use crate::decide::{Action, PAST_DEADLINE};
 use crate::error::Error;
 use crate::ownership::Ownership;
 use crate::table::{Change, Lease, Metadata, new_lease};
-use crate::wake::Beat;
+use crate::wake::{Beat, Wake};
 
 const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 const DRY_RUN: &str = "?dryRun=All";
@@ -115,6 +115,7 @@ pub(crate) struct LeaseLoop {
     pub(crate) ownership: Arc<Ownership>,
     pub(crate) exit: Exit,
     pub(crate) heartbeat: u64,
+    pub(crate) sent_wakes: u64,
 }
 
 impl Drop for LeaseLoop {
@@ -181,9 +182,12 @@ impl LeaseLoop {
         self.heartbeat += 1;
         let name = self.ownership.name();
         let sent = self.ownership.now();
-        let beat = Beat { count: self.heartbeat, wake: self.ownership.take_unsent_wake() };
-        let response = self.api.patch("", &lease.patch(name, beat, change)).await;
-        let response = response.inspect_err(|_| self.ownership.send_wake(beat.wake))?;
+        let wake = self.ownership.change_unsent_wake(Wake::take);
+        let beat = Beat { count: self.heartbeat, wakes: self.sent_wakes + u64::from(!wake.is_empty()), wake };
+        let response = self.api.patch("", &lease.patch(name, &beat, change)).await;
+        let response =
+            response.inspect_err(|_| self.ownership.change_unsent_wake(|unsent| unsent.add(&beat.wake)))?;
+        self.sent_wakes = beat.wakes;
         let written = match self.api.parse(response) {
             Ok(written) => written,
             Err(error) => return Ok(Step::Aborted(error)),

@@ -341,6 +341,7 @@ impl Member {
             ownership: Arc::clone(&self.ownership),
             exit: Arc::clone(&self.exit),
             heartbeat: 0,
+            sent_wakes: 0,
         };
         let checks = try_join_all(std::mem::take(&mut self.set_up.lock().access_checks));
         let mut lease = JoinSet::new();

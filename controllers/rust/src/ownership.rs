@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -69,7 +69,7 @@ struct Progress {
 #[derive(Clone, Copy)]
 pub(crate) struct CacheId(usize);
 
-/// Counts how often each slot has opened in this member, or has been woken.
+/// Counts how often each slot has opened in this member.
 #[derive(Debug)]
 pub(crate) struct Openings([AtomicU64; SLOT_COUNT]);
 
@@ -122,8 +122,7 @@ impl Inner {
         }
         // Nobody has seen the events of children while these slots moved.
         if self.has_children() && !opened.is_empty() {
-            self.unsent_wake =
-                self.unsent_wake.union(Wake::recent(Slots::ALL.minus(opened), SystemTime::now()));
+            self.unsent_wake.add(&Wake::of_recent(Slots::ALL.minus(opened)));
         }
         opened
     }
@@ -370,25 +369,19 @@ impl Ownership {
     }
 
     fn receive_wakes(&self, inner: &mut Inner, lease: &Lease) {
-        let mut wake = inner.state.seen.new_wakes(lease, SystemTime::now());
+        let mut wake = inner.state.seen.new_wakes(lease);
         // The objects of any other slot are enqueued when it opens.
-        wake.slots = wake.slots.intersect(inner.open);
-        if inner.has_children() && !wake.slots.is_empty() {
-            self.openings.record(wake.slots);
-            for cache in &mut inner.caches {
-                cache.woken = cache.woken.union(wake);
+        wake.retain(inner.open);
+        if inner.has_children() && !wake.is_empty() {
+            for cache in inner.caches.iter_mut().filter(|cache| cache.primary.is_some()) {
+                cache.woken.add(&wake);
             }
             self.changed.send_replace(());
         }
     }
 
-    pub(crate) fn send_wake(&self, wake: Wake) {
-        let mut inner = self.inner.lock();
-        inner.unsent_wake = inner.unsent_wake.union(wake);
-    }
-
-    pub(crate) fn take_unsent_wake(&self) -> Wake {
-        std::mem::take(&mut self.inner.lock().unsent_wake)
+    pub(crate) fn change_unsent_wake<T>(&self, change: impl FnOnce(&mut Wake) -> T) -> T {
+        change(&mut self.inner.lock().unsent_wake)
     }
 
     /// Takes the ownership from the response to a successful patch. Returns false if that came after the deadline.

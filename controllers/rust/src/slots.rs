@@ -14,9 +14,17 @@ pub(crate) const SLOT_COUNT: usize = 256;
 /// assert_eq!(weir_sharding::slot_of("a"), 0xaf);
 /// ```
 pub fn slot_of(uid: &str) -> u8 {
+    slot_of_hash(hash_of(uid))
+}
+
+pub(crate) fn hash_of(uid: &str) -> u64 {
     let mut hasher = fnv::FnvHasher::default();
     hasher.write(uid.as_bytes());
-    hasher.finish().to_be_bytes()[0]
+    hasher.finish()
+}
+
+pub(crate) fn slot_of_hash(hash: u64) -> u8 {
+    hash.to_be_bytes()[0]
 }
 
 /// A set of slots. The Lease has it as text, for example `128-200,255`.

@@ -133,7 +133,7 @@ impl Lease {
     }
 
     /// A write that applies only to this Lease with this table.
-    pub(crate) fn patch(&self, name: &str, heartbeat: Beat, change: &Change) -> Value {
+    pub(crate) fn patch(&self, name: &str, heartbeat: &Beat, change: &Change) -> Value {
         let own = annotation_path(&heartbeat_key(name));
         let table = annotation_path(TABLE);
         let mut operations = vec![

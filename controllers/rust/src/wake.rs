@@ -3,91 +3,128 @@
 //! The children of a deleted object stay in its slot. A successor, which has the same name and another uid, may wait for
 //! them to go, and usually belongs to another member.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use kube::api::ObjectMeta;
 
-use crate::slots::{Slots, slot_of};
+use crate::slots::{Slots, hash_of, slot_of_hash};
 
 /// The age up to which objects are woken when a wake may have been lost. It outlasts the grace period of most pods.
 /// Without a bound, each step of a rolling update would reconcile every object of the group.
 const RECENT_SECONDS: i64 = 600;
+/// So many objects take 1.7 kB of a heartbeat, and so 54 kB of the Lease of 32 members.
+const MAX_WOKEN: usize = 100;
+/// Stands for an empty field.
+const NONE: &str = "-";
 
-/// Names objects that should be reconciled again. It has a fixed size, and so may name more than it is meant for.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// Names objects that should be reconciled again.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Wake {
-    pub(crate) slots: Slots,
-    /// The earliest creation time, in Unix seconds.
-    pub(crate) since: i64,
+    /// The hash of each woken object's uid.
+    pub(crate) hashes: BTreeSet<u64>,
+    /// The slots whose recent objects may have missed a wake.
+    pub(crate) recent: Slots,
 }
 
-fn slot_and_creation(object: &ObjectMeta) -> (u8, i64) {
-    let created = object.creation_timestamp.as_ref().map_or(0, |time| time.0.as_second());
-    (slot_of(object.uid.as_deref().unwrap_or_default()), created)
+fn hash_of_object(object: &ObjectMeta) -> u64 {
+    hash_of(object.uid.as_deref().unwrap_or_default())
+}
+
+fn is_recent(object: &ObjectMeta) -> bool {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs().cast_signed();
+    object.creation_timestamp.as_ref().is_some_and(|created| now - created.0.as_second() < RECENT_SECONDS)
 }
 
 impl Wake {
-    pub(crate) fn of(object: &ObjectMeta) -> Self {
-        let (slot, since) = slot_and_creation(object);
-        Self { slots: Slots::default().with(slot), since }
-    }
-
-    pub(crate) fn recent(slots: Slots, now: SystemTime) -> Self {
-        let now = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs().cast_signed();
-        Self { slots, since: now - RECENT_SECONDS }
+    pub(crate) fn of_recent(recent: Slots) -> Self {
+        Self { recent, ..Self::default() }
     }
 
     /// What a member has asked for since its last heartbeat that was read.
-    pub(crate) fn between(last: &str, current: &str, now: SystemTime) -> Self {
+    pub(crate) fn between(last: &str, current: &str) -> Self {
         if last == current {
             return Self::default();
         }
-        let Beat { count, wake } = Beat::parse(current);
-        // A heartbeat that was not read may have had a wake.
-        let has_missed = count.saturating_sub(Beat::parse(last).count) > 1;
-        if has_missed { wake.union(Self::recent(Slots::ALL, now)) } else { wake }
-    }
-
-    pub(crate) fn has(self, object: &ObjectMeta) -> bool {
-        let (slot, created) = slot_and_creation(object);
-        self.slots.has(slot) && created >= self.since
-    }
-
-    pub(crate) fn union(self, other: Self) -> Self {
-        match (self.slots.is_empty(), other.slots.is_empty()) {
-            (_, true) => self,
-            (true, false) => other,
-            (false, false) => {
-                Self { slots: self.slots.union(other.slots), since: self.since.min(other.since) }
-            }
+        let Beat { wakes, mut wake, .. } = Beat::parse(current);
+        if wakes.saturating_sub(Beat::parse(last).wakes) > u64::from(!wake.is_empty()) {
+            wake.recent = Slots::ALL;
         }
+        wake
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.hashes.is_empty() && self.recent.is_empty()
+    }
+
+    pub(crate) fn has(&self, object: &ObjectMeta) -> bool {
+        let hash = hash_of_object(object);
+        self.hashes.contains(&hash) || self.recent.has(slot_of_hash(hash)) && is_recent(object)
+    }
+
+    /// Only older objects wait for a later heartbeat, so there are never more than the group has.
+    pub(crate) fn add_object(&mut self, object: &ObjectMeta) {
+        let hash = hash_of_object(object);
+        if self.hashes.len() >= MAX_WOKEN && is_recent(object) {
+            self.recent = self.recent.with(slot_of_hash(hash));
+        } else {
+            self.hashes.insert(hash);
+        }
+    }
+
+    pub(crate) fn add(&mut self, other: &Self) {
+        self.recent = self.recent.union(other.recent);
+        self.hashes.extend(&other.hashes);
+    }
+
+    /// Removes and returns as much as one heartbeat has room for.
+    pub(crate) fn take(&mut self) -> Self {
+        let hashes = std::iter::from_fn(|| self.hashes.pop_first()).take(MAX_WOKEN).collect();
+        Self { hashes, recent: std::mem::take(&mut self.recent) }
+    }
+
+    /// Drops what concerns no object of the slots.
+    pub(crate) fn retain(&mut self, slots: Slots) {
+        self.recent = self.recent.intersect(slots);
+        self.hashes.retain(|&hash| slots.has(slot_of_hash(hash)));
     }
 }
 
-/// The value of a heartbeat: `96`, or with a wake `96 3,140 1767225600`.
-#[derive(Clone, Copy, Debug, Default)]
+/// The value of a heartbeat, such as `96`, `97 1 0-127 af63dc4c8601ec8c` or `98 1`.
+#[derive(Debug, Default)]
 pub(crate) struct Beat {
+    /// Differs in each patch that the member sends.
     pub(crate) count: u64,
+    /// Counts the heartbeats that had a wake, with this one.
+    pub(crate) wakes: u64,
     pub(crate) wake: Wake,
 }
 
 impl Beat {
     /// Ignores what it cannot read, since any change of the text is a sign of life.
-    fn parse(text: &str) -> Self {
+    pub(crate) fn parse(text: &str) -> Self {
         let mut fields = text.split_whitespace();
-        let count = fields.next().and_then(|count| count.parse().ok()).unwrap_or_default();
-        let slots = fields.next().and_then(|slots| Slots::try_from(slots.to_owned()).ok());
-        let since = fields.next().and_then(|since| since.parse().ok());
-        Self { count, wake: slots.zip(since).map_or_default(|(slots, since)| Wake { slots, since }) }
+        let [count, wakes, recent, hashes] = std::array::from_fn(|_| fields.next().unwrap_or_default());
+        let wake = Wake {
+            hashes: hashes.split(',').filter_map(|digits| u64::from_str_radix(digits, 16).ok()).collect(),
+            recent: Slots::try_from(recent.to_owned()).unwrap_or_default(),
+        };
+        Self { count: count.parse().unwrap_or_default(), wakes: wakes.parse().unwrap_or_default(), wake }
     }
 }
 
 impl fmt::Display for Beat {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.count)?;
-        if !self.wake.slots.is_empty() {
-            write!(f, " {} {}", self.wake.slots, self.wake.since)?;
+        if self.wakes > 0 {
+            write!(f, " {}", self.wakes)?;
+        }
+        if !self.wake.is_empty() {
+            let hashes: Vec<_> = self.wake.hashes.iter().map(|hash| format!("{hash:x}")).collect();
+            for field in [self.wake.recent.to_string(), hashes.join(",")] {
+                write!(f, " {}", if field.is_empty() { NONE } else { &field })?;
+            }
         }
         Ok(())
     }

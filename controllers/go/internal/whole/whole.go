@@ -15,6 +15,8 @@ type Informer interface {
 	IsWhole() bool
 	// AwaitWhole returns once the store holds all objects, the informer is told to stop, or the context ends.
 	AwaitWhole(ctx context.Context)
+	// CheckRights fails if the server forbids the list or the watch of any sharded kind.
+	CheckRights(ctx context.Context) error
 	// IsInPart reports whether an item of the store lies in the member's slots.
 	IsInPart(item any) bool
 }

@@ -1,7 +1,7 @@
 //! Runs the cases that the Go library must pass too.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::Value;
@@ -94,11 +94,15 @@ fn slots_and_tables() {
 
 #[test]
 fn wakes() {
+    for text in section("beats") {
+        assert_eq!(text.as_str(), Some(Beat::parse(text.as_str().unwrap()).to_string().as_str()));
+    }
     for case in section("wakes") {
-        let [last, current] = ["last", "current"].map(|field| case[field].as_str().unwrap());
-        let wake = Wake::between(last, current, UNIX_EPOCH + Duration::from_secs(10_000));
-        assert_eq!(case["slots"].as_str(), Some(wake.slots.to_string().as_str()), "{case}");
-        assert_eq!(case["since"], wake.since, "{case}");
+        let [last, current, recent] =
+            ["last", "current", "recent"].map(|field| case[field].as_str().unwrap_or_default());
+        let hashes = case["hashes"].as_array().into_iter().flatten().map(|hash| hash.as_u64().unwrap());
+        let expected = Wake { hashes: hashes.collect(), recent: recent.to_owned().try_into().unwrap() };
+        assert_eq!(Wake::between(last, current), expected, "{case}");
     }
 }
 
@@ -141,7 +145,7 @@ fn decisions() {
                     .patch
                     .as_ref()
                     .and(lease)
-                    .map(|lease| lease.patch("b", Beat { count: 42, ..Beat::default() }, &change));
+                    .map(|lease| lease.patch("b", &Beat { count: 42, ..Beat::default() }, &change));
                 got.members = change.members;
                 got.evicted = change.evicted;
                 "patch"
