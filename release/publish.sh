@@ -52,6 +52,7 @@ merge_images() {
     skopeo inspect --format '{{.Architecture}} {{index .Labels "org.opencontainers.image.revision"}}' \
       "oci-archive:$work/image.tar" > "$work/labels"
     read -r architecture commit < "$work/labels"
+    [[ $commit =~ ^[0-9a-f]{8,}$ ]] || fail "$archive names no commit; build it with \`make dist\`"
     [[ $head == "$commit"* ]] || fail "$archive is of the commit $commit, and not of the last one; build it again, or remove it"
     manifests+=("{$(descriptor manifest "$work/manifest"), \"platform\": {\"architecture\": \"$architecture\", \"os\": \"linux\"}}")
   done
@@ -80,25 +81,37 @@ package_chart() {
   helm package "$work/weir" --destination "$work" > /dev/null
 }
 
-# Nodes keep the image that they have for a tag, so a cluster would run two builds under one version.
-refuse_if_published() {
-  # Any error counts as "no", since some registries refuse a read of a repository that does not exist yet.
-  if skopeo inspect --raw --tls-verify=$has_tls "docker://$chart:$version" > /dev/null 2>&1; then
-    fail "$chart:$version is already published; give this release a new version"
-  fi
+# is_published REPOSITORY succeeds if the registry has the version, and leaves its manifest in $work/published. It
+# returns a failure only if the registry says that the version is absent. Any other answer ends the script.
+is_published() {
+  skopeo inspect --raw --tls-verify=$has_tls "docker://$1:$version" > "$work/published" 2> "$work/error" && return
+  # skopeo gives the registry's error code only as text. Harbor has a code of its own, which skopeo calls "unknown".
+  local absent='reading manifest [^ ]+ in [^ ]+: (manifest unknown|name unknown|unknown: (artifact|repository) [^ ]+ not found)'
+  [[ $(< "$work/error") =~ $absent ]] && return 1
+  cat "$work/error" >&2
+  fail "cannot tell whether $1:$version exists, so nothing was pushed. $remedy"
 }
 
+# Nodes keep the image that they have for a tag, so a cluster would run two builds under one version.
+refuse() { fail "$1:$version is already published; give this release a new version${2:-}"; }
+
+remedy="Check the login, and whether that repository must be created first."
 if [ -z "${2:-}" ]; then
-  refuse_if_published
+  if is_published "$chart"; then refuse "$chart"; fi
+  if is_published "$image"; then refuse "$image" ", or complete an interrupted run with DIST=$dist"; fi
   "$checkout/release/dist.sh" "$dist"
 fi
+remedy+=" DIST=$dist then saves another build."
 merge_images
 package_chart
-refuse_if_published
-remedy="Check the login, and whether that repository must be created first. DIST=$dist then saves another build."
-# The chart comes last, so that it never names a missing image, and an interrupted run can be repeated.
-skopeo copy --all --dest-tls-verify=$has_tls "oci:$work/layout" "docker://$image:$version" ||
-  fail "cannot push the image to $image. $remedy"
+if is_published "$chart"; then refuse "$chart"; fi
+# The chart comes last, so that it never names a missing image. An interrupted run can be repeated with the same image.
+if is_published "$image"; then
+  cmp --silent "$work/published" "$work/index" || refuse "$image"
+else
+  skopeo copy --all --dest-tls-verify=$has_tls "oci:$work/layout" "docker://$image:$version" ||
+    fail "cannot push the image to $image. $remedy"
+fi
 helm push "${helm_flags[@]}" "$work/weir-$version.tgz" "oci://$registry/charts" ||
   fail "cannot push the chart to $chart. $remedy"
 echo "weir $version is published. To install it:"

@@ -36,7 +36,7 @@ func TestPublishedChartInstallsWithoutValues(t *testing.T) {
 	for _, registry := range []string{"", "team", "oci://" + loopbackRegistry, loopbackRegistry + "/Team", loopbackRegistry + "/a;b"} {
 		assertRefused(registry, "set REGISTRY to")
 	}
-	assertRefused("127.0.0.1:5001", "cannot push the image")
+	assertRefused("127.0.0.1:5001", "cannot tell whether")
 
 	out, err := publish(loopbackRegistry + "/team/")
 	if err != nil {
@@ -90,6 +90,18 @@ func startRegistry(t *testing.T) {
 	})
 }
 
+// imageOfTheCommit writes the binary $weir as the image $archive for $machine. The gate's build names no commit, which
+// `make publish` demands. So image.sh reads the version from a stand-in, and all else from the binary.
+const imageOfTheCommit = `
+	printf '#!/bin/sh\necho "weir %s (%s)"\n' "$version" "$(git -C "$checkout" rev-parse HEAD)" > "$stand_in"
+	chmod +x "$stand_in"
+	uname() { [ "$1" = -m ] && echo "$machine" || command uname "$@"; }
+	strip() { command strip "${@/*stand-in/$weir}"; }
+	ldd() { command ldd "${@/*stand-in/$weir}"; }
+	export -f uname strip ldd
+	export weir machine
+	"$checkout/release/image.sh" "$stand_in" "$archive"`
+
 // distOfTwoArchitectures writes the files of `make dist` that are published. Both images hold the binary under test.
 func distOfTwoArchitectures(t *testing.T) (dist, version string) {
 	t.Helper()
@@ -98,8 +110,9 @@ func distOfTwoArchitectures(t *testing.T) (dist, version string) {
 	sh(t, fmt.Sprintf("helm package deploy/chart --destination %q", dist))
 	for _, machine := range []string{"x86_64", "aarch64"} {
 		archive := fmt.Sprintf("%s/weir-image-%s-%s-unknown-linux-gnu.tar", dist, version, machine)
-		sh(t, fmt.Sprintf(`uname() { [ "$1" = -m ] && echo %s || command uname "$@"; }; export -f uname; %q %q %q`,
-			machine, filepath.Join(checkout, "release/image.sh"), cluster.WeirBinary(), archive))
+		variables := fmt.Sprintf("checkout=%q weir=%q version=%q machine=%q archive=%q stand_in=%q",
+			checkout, cluster.WeirBinary(), version, machine, archive, filepath.Join(t.TempDir(), "stand-in"))
+		sh(t, "("+variables+imageOfTheCommit+")")
 	}
 	return dist, version
 }

@@ -104,6 +104,7 @@ var gatePlans = []plan{
 	{name: "inputs", dir: "inputs", seconds: 20, needsWeir: true},
 	{name: "bench/chart", module: "tests/real/bench/chart", dir: "..."},
 	{name: "deploy", dir: "deploy", seconds: 79, needs: []*tool{helm, promtool}},
+	{name: "release-scripts", dir: "release", needs: []*tool{git, helm, skopeo}, needsWeir: true},
 	{name: "forwarder", dir: "forwarder", waits: true, threads: "12", skip: scriptTests, needs: []*tool{haproxy}},
 	{name: "node-script", dir: "forwarder", seconds: 60, waits: true, threads: "8", only: scriptTests, needs: []*tool{haproxy}},
 
