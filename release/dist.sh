@@ -29,6 +29,10 @@ CARGO_TARGET_DIR=$target WEIR_COMMIT=${commit:0:8} \
   cargo install --force --locked --target "$host" --git "file://$root" --rev "$commit" weir-cli --root "$work"
 # cargo install has moved the binary away, and a profiler needs one with symbols.
 cp "$work/bin/weir" "$target/$host/release/weir"
+if [[ $host == *-linux-gnu && -z ${WEIR_ANY_GLIBC:-} ]] && ! release/glibc.sh "$work/bin/weir"; then
+  echo "dist.sh: for your own use, WEIR_ANY_GLIBC=1 accepts this build" >&2
+  exit 1
+fi
 version=$("$work/bin/weir" --version | cut -d' ' -f2)
 name=weir-$version-$host
 package=$work/$name

@@ -99,7 +99,8 @@ remedy="Check the login, and whether that repository must be created first."
 if [ -z "${2:-}" ]; then
   if is_published "$chart"; then refuse "$chart"; fi
   if is_published "$image"; then refuse "$image" ", or complete an interrupted run with DIST=$dist"; fi
-  "$checkout/release/dist.sh" "$dist"
+  # The image brings its own C library, and the archive is not pushed.
+  WEIR_ANY_GLIBC=1 "$checkout/release/dist.sh" "$dist"
 fi
 remedy+=" DIST=$dist then saves another build."
 merge_images

@@ -11,14 +11,15 @@ jobs:
   build:
     strategy:
       matrix:
-        # Not the latest, since an archive runs only with a C library that is at least as new as its builder's.
         os: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.os }}
+    # A build on Debian 12 needs glibc 2.34, which `make dist` checks. One on the runner itself would need 2.39.
+    # The compiler is the rust-version of Cargo.toml.
+    container: rust:1.100-bookworm
     timeout-minutes: 90
-    env:
-      # The rust-version of Cargo.toml.
-      RUSTUP_TOOLCHAIN: "1.100"
     steps:
+      # weir's image takes this container's C libraries and CA bundle.
+      - run: apt-get update && apt-get upgrade --yes
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
@@ -28,7 +29,8 @@ jobs:
         with:
           go-version-file: tests/tools/go.mod
           cache: false
-      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --no-self-update
+      # Git and Cargo refuse a clone that belongs to another user, which the runner is.
+      - run: chown -R "$(id -u)" .
       - run: make dist
       - uses: actions/upload-artifact@v4
         with:
