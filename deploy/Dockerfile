@@ -29,6 +29,8 @@ LABEL org.opencontainers.image.title="weir" \
 COPY --from=binary /weir /usr/local/bin/weir
 COPY --from=binary /LICENSE /usr/share/doc/weir/LICENSE
 COPY --from=binary /licenses /usr/share/doc/weir/licenses
+# Hides arm64's random instruction from aws-lc, which aborts on hosts where it fails. Other architectures ignore this.
+ENV OPENSSL_armcap="~0x20000"
 # By number: a kubelet can't tell from a name that it isn't root.
 USER 65532:65532
 ENTRYPOINT ["/usr/local/bin/weir"]

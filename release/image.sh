@@ -134,6 +134,8 @@ chmod 1777 "$root/tmp"
 pack "$root" > "$work/layer.tar"
 layer=$(gzip --no-name < "$work/layer.tar" | store)
 # The user is a number, because a kubelet cannot tell from a name that it is not root.
+# OPENSSL_armcap hides arm64's random instruction from aws-lc, which aborts on hosts where it fails (aws/aws-lc#3453).
+# aws-lc keeps its other sources of entropy. Builds for other architectures do not read the variable.
 config=$(store << JSON
 {
   "architecture": "$architecture",
@@ -142,7 +144,7 @@ config=$(store << JSON
   "config": {
     "User": "65532:65532",
     "Entrypoint": ["/usr/local/bin/weir"],
-    "Env": ["PATH=/usr/local/bin", "LD_LIBRARY_PATH=/lib"],
+    "Env": ["PATH=/usr/local/bin", "LD_LIBRARY_PATH=/lib", "OPENSSL_armcap=~0x20000"],
     "Labels": {
       "org.opencontainers.image.title": "weir",
       "org.opencontainers.image.description": "A cache that takes read load off the Kubernetes API server",

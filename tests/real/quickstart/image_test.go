@@ -17,7 +17,11 @@ import (
 	"weir.dev/tests/real/internal/manual"
 )
 
-const labelPrefix = "org.opencontainers.image."
+const (
+	labelPrefix = "org.opencontainers.image."
+	// noRandomInstruction clears ARMV8_RNG of aws-lc's arm_arch.h.
+	noRandomInstruction = "OPENSSL_armcap=~0x20000"
+)
 
 // imageConfig is what `skopeo inspect --config` prints.
 type imageConfig struct {
@@ -25,6 +29,7 @@ type imageConfig struct {
 	Config       struct {
 		User       string
 		Entrypoint []string
+		Env        []string
 		Labels     map[string]string
 	}
 }
@@ -68,7 +73,7 @@ func (h *home) copyCheckout() string {
 	return filepath.Join(h.dir, "checkout")
 }
 
-// unpack checks an image's platform, user, entry point and licences. It returns its configuration and its root directory.
+// unpack checks an image's platform, user, entry point, environment and licences. It returns its configuration and its root directory.
 func (h *home) unpack(archive string) (imageConfig, string) {
 	h.t.Helper()
 	var config imageConfig
@@ -76,7 +81,7 @@ func (h *home) unpack(archive string) (imageConfig, string) {
 		h.t.Fatal(err)
 	}
 	if config.Architecture != runtime.GOARCH || config.Config.User != "65532:65532" ||
-		!slices.Equal(config.Config.Entrypoint, []string{"/usr/local/bin/weir"}) {
+		!slices.Equal(config.Config.Entrypoint, []string{"/usr/local/bin/weir"}) || !slices.Contains(config.Config.Env, noRandomInstruction) {
 		h.t.Errorf("the image's configuration is %+v", config)
 	}
 	container := h.buildah("from", "--quiet", "--pull-never", "oci-archive:"+archive)
