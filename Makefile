@@ -28,7 +28,11 @@ image: ## the container image, in target/weir-image.tar; IMAGE=NAME:TAG names it
 	$(if $(WEIR_BIN),,WEIR_COMMIT=$(CLEAN_COMMIT) $(CARGO) build --release --locked --package weir-cli)
 	release/image.sh "$(or $(WEIR_BIN),$(or $(CARGO_TARGET_DIR),target)/release/weir)" target/weir-image.tar "$(IMAGE)"
 
-dist: ## the last commit as a release, in target/dist: the archive, the chart, the image and their checksums
+docs: ## the manual as a book with search, in target/manual; a broken link fails it
+	rm -rf target/manual
+	release/book.py . target/manual
+
+dist: ## the last commit as a release, in target/dist: the archive with the manual, the chart, the image and their checksums
 	release/dist.sh
 
 publish: ## the last commit's image and chart, pushed to REGISTRY; DIST=target/dist saves the build

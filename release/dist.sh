@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds a release from the last commit: release/dist.sh [DIRECTORY]. The default is target/dist. It writes the
-# archive with the binary, the packaged chart, on Linux the image, and SHA256SUMS.
+# archive with the binary and the manual, the packaged chart, on Linux the image, and SHA256SUMS.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
 out=$(realpath -m "${1:-$root/target/dist}")
@@ -21,6 +21,7 @@ cd "$work/source"
 
 # These fail, if at all, before the long build.
 release/licenses.sh "$work/licenses"
+release/book.py . "$work/manual" > /dev/null
 command -v helm > /dev/null || PATH=$(tests/tools/build.sh helm):$PATH
 helm package deploy/chart --destination "$work" > /dev/null
 
@@ -43,7 +44,7 @@ strip -o "$package/weir" "$work/bin/weir"
 "$package/weir" completion zsh > "$package/completions/_weir"
 "$package/weir" completion fish > "$package/completions/weir.fish"
 cp LICENSE README.md "$package"
-mv "$work/licenses" "$package"
+mv "$work/licenses" "$work/manual" "$package"
 
 mkdir -p "$out"
 files=("$name.tar.gz" "weir-$version.tgz")

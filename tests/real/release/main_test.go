@@ -1,5 +1,5 @@
 // Package release tests the scripts of release/ that need no build of weir. The long jobs `release` and `image` cover the others.
-// helm and skopeo must be on PATH.
+// helm, skopeo and python3 must be on PATH.
 package release
 
 import (

@@ -104,12 +104,13 @@ var gatePlans = []plan{
 	{name: "inputs", dir: "inputs", seconds: 20, needsWeir: true},
 	{name: "bench/chart", module: "tests/real/bench/chart", dir: "..."},
 	{name: "deploy", dir: "deploy", seconds: 79, needs: []*tool{helm, promtool}},
-	{name: "release-scripts", dir: "release", needs: []*tool{git, helm, skopeo}, needsWeir: true},
+	{name: "release-scripts", dir: "release", needs: []*tool{git, helm, skopeo, mdBook}, needsWeir: true},
 	{name: "forwarder", dir: "forwarder", waits: true, threads: "12", skip: scriptTests, needs: []*tool{haproxy}},
 	{name: "node-script", dir: "forwarder", seconds: 60, waits: true, threads: "8", only: scriptTests, needs: []*tool{haproxy}},
 
 	{name: "ruff", command: []string{"tests/ruff.sh"}, needs: []*tool{python}},
 	{name: "shellcheck", command: []string{"tests/shellcheck.sh"}, needs: []*tool{git, shellcheck}},
+	{name: "docs", command: []string{"make", "docs"}, needs: []*tool{mdBook}},
 	{name: "javascript", command: []string{"tests/javascript.sh"}, needs: []*tool{git, npm}},
 	{name: "macos", seconds: 230, command: []string{"tests/macos.sh"}, needs: []*tool{macOSTarget}},
 	{name: "make-test", alone: true},
@@ -170,7 +171,7 @@ var longPlans = []plan{
 	{name: "kubeadm", dir: "nodes", env: []string{"WEIR_CLUSTER=kubeadm"}, only: kubeadmTest, needs: []*tool{helm, haproxy, openssl, realNodes}, needsWeir: true},
 	{name: "gitops", dir: "nodes", env: []string{"WEIR_CLUSTER=kubeadm"}, only: gitOpsTest, needs: []*tool{helm, haproxy, certManager, realNodes}, needsWeir: true},
 	{name: "released", dir: "released", needs: []*tool{git}, needsWeir: true},
-	{name: "release", dir: "quickstart", seconds: 900, only: releaseTest, needs: []*tool{git, helm, skopeo, buildah}, needsWeir: true},
+	{name: "release", dir: "quickstart", seconds: 900, only: releaseTest, needs: []*tool{git, helm, skopeo, buildah, mdBook}, needsWeir: true},
 	// It mounts, which not every machine of CI allows, so it has no seconds.
 	{name: "image", dir: "quickstart", only: imageTests, needs: []*tool{git, skopeo, buildah}, needsWeir: true},
 

@@ -54,6 +54,7 @@ var (
 		name: "the Python client", probe: hasPython, hint: pythonHint,
 		pinned: []string{"tests/real/internal/python/install.sh"},
 	}
+	mdBook  = &tool{name: "mdBook", probe: "command -v python3", debian: "python3", pinned: []string{"release/mdbook.sh"}}
 	airflow = &tool{
 		name: "Airflow", probe: hasPython, hint: pythonHint,
 		pinned: []string{"tests/real/internal/python/install.sh", "tests/real/airflow/requirements.txt"},
