@@ -1,5 +1,5 @@
 # What people run. CI calls the same words.
-.PHONY: help dev build image dist publish attach check test test-all test-rest test-real test-one test-long test-cluster fuzz bench bench-cluster bench-headlines bench-chart bench-offload bench-waits bench-defaults bench-definitions bench-events bench-largest bench-recovery bench-scale bench-round-trips bench-weights bench-all bench-controllers
+.PHONY: help dev build image docs dist publish attach check test test-all test-rest test-real test-one test-long test-release test-cluster fuzz bench bench-cluster bench-headlines bench-chart bench-offload bench-waits bench-defaults bench-definitions bench-events bench-largest bench-recovery bench-scale bench-round-trips bench-weights bench-all bench-controllers
 
 CARGO ?= cargo
 # Empty if the working tree differs from its commit.
@@ -63,6 +63,9 @@ test-one: ## one job of `make test-all`, or some of its tests: make test-one JOB
 
 test-long: ## what the gate leaves out; or one job, or some of its tests: make test-long JOB=outages TEST=Shard
 	@WEIR_LONG=1 tests/run.sh -job '$(JOB)' -test '$(value TEST)' $(if $(LANES),-lanes $(LANES))
+
+test-release: ## the long jobs that the last commit has not passed yet, and a table of all; CONTRIBUTING.md explains JOB, SINCE and REPEAT
+	@WEIR_LONG=1 tests/run.sh -release -job '$(JOB)' -since '$(SINCE)' -repeat '$(REPEAT)'
 
 test-cluster: ## the chart, the guides and routed pods on real kubelets; WEIR_CLUSTER=kubeconfig uses an existing cluster
 	@WEIR_LONG=1 tests/run.sh -job nodes -test '$(value TEST)'

@@ -33,6 +33,10 @@ type settings struct {
 	afterMakeTest bool
 	// existingCluster makes the tests on real nodes use the cluster in KUBECONFIG.
 	existingCluster bool
+	// release runs the long jobs that the commit has not passed yet. job may then name several. See releaseRun for the others.
+	release bool
+	since   string
+	repeat  string
 }
 
 // isWhole reports whether the run covers every job of its mode.
@@ -57,18 +61,33 @@ func main() {
 	flag.StringVar(&s.test, "test", "", "run only matching tests: a regular expression for Go, a substring for Rust")
 	flag.IntVar(&s.lanes, "lanes", 2, "jobs that run at a time")
 	flag.BoolVar(&s.afterMakeTest, "after-make-test", false, "take the results of the last make test instead of running its tests")
+	flag.BoolVar(&s.release, "release", false, "run the long jobs that the last commit has not passed yet, and record their results")
+	flag.StringVar(&s.since, "since", "", "with -release: carry the passes of this earlier commit over")
+	flag.StringVar(&s.repeat, "repeat", "", `with -release: the jobs whose passes are not carried over, or "none"`)
 	flag.Parse()
 
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer cancel()
+	if s.release {
+		if err := testRelease(ctx, s); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+	} else if !runJobs(ctx, s).finish() {
+		os.Exit(1)
+	}
+}
+
+// runJobs returns the report of a run, without its last lines.
+func runJobs(ctx context.Context, s settings) *report {
+	ctx, stopHeartbeat := context.WithCancel(ctx)
+	defer stopHeartbeat()
 	r := newReport(os.Stdout, s)
 	go r.heartbeat(ctx)
 	if err := run(ctx, s, r); err != nil {
 		r.abort(err)
 	}
-	if !r.finish() {
-		os.Exit(1)
-	}
+	return r
 }
 
 // run builds and checks first, and stops at a failure there. Then it runs every test job, whatever fails.

@@ -70,10 +70,13 @@ func commitNumber(ctx context.Context, root string) (uint64, error) {
 	return strconv.ParseUint(hash[:8], 16, 64)
 }
 
+// fitsCI reports whether a long job is known to be short enough for CI.
+func (p plan) fitsCI() bool { return p.seconds != 0 && p.seconds <= byCommitSeconds }
+
 // jobByCommit names the long job for a commit's number. Not every machine of CI may mount.
 func jobByCommit(number uint64, mayMount bool) string {
 	short := slices.DeleteFunc(slices.Clone(longPlans), func(p plan) bool {
-		return p.seconds == 0 || p.seconds > byCommitSeconds || !mayMount && slices.Contains(p.needs, mounts)
+		return !p.fitsCI() || !mayMount && slices.Contains(p.needs, mounts)
 	})
 	return short[number%uint64(len(short))].name
 }
