@@ -47,7 +47,7 @@ async fn build(server: &Shared) -> (Member, Controller<ConfigMap>) {
     let options = Options::default().time_scale(SCALE);
     let member = Member::new(client(server), "group", options, Arc::new(|_: &str| {})).await.unwrap();
     let (store, triggers) = member.primary(maps(server), Config::default()).unwrap();
-    let (_, children) = member.owned(Api::<Secret>::all(client(server)), Config::default()).unwrap();
+    let (_, children) = member.controlled(Api::<Secret>::all(client(server)), Config::default()).unwrap();
     let controller = Controller::for_stream(triggers, store)
         .owns_stream(children)
         .owns(Api::<Pod>::all(client(server)), Config::default());

@@ -63,12 +63,10 @@ fn map_created_at(time: &str, slot: u8) -> Value {
 
 const LONG_AGO: &str = "2020-01-01T00:00:00Z";
 
-/// Gives the event to the next two watches of Secrets, which are those of both members.
+/// Waits until each member has renewed its watch of Secrets, and so has got the event.
 async fn send(server: &Shared, kind: &str, child: Value) {
-    let event = json!({ "type": kind, "object": child });
-    server.lock().shared_event = Some((event, 2));
+    server.lock().shared_event = Some(json!({ "type": kind, "object": child }));
     pass(4).await;
-    assert!(server.lock().shared_event.is_none());
 }
 
 fn lookups(server: &Shared) -> usize {

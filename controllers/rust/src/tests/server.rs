@@ -23,8 +23,8 @@ pub(super) struct Server {
     pub(super) objects: BTreeMap<&'static str, Vec<Value>>,
     /// Events for the next watch, which then ends, by resource.
     pub(super) events: BTreeMap<&'static str, Vec<Value>>,
-    /// An event for so many of the next watches of Secrets.
-    pub(super) shared_event: Option<(Value, usize)>,
+    /// An event for each watch of Secrets that starts at another revision.
+    pub(super) shared_event: Option<Value>,
     /// The URIs of the lists and watches, without the checks at start.
     pub(super) reads: Vec<String>,
     /// Requests whose method and URI contain the text get the code; with 200, an empty body.
@@ -82,7 +82,7 @@ impl Server {
         }
         let resource = if uri.contains("/secrets") { "secrets" } else { "configmaps" };
         if uri.contains("watch=true") {
-            let events = if is_access_check { None } else { self.take_events(resource) };
+            let events = if is_access_check { None } else { self.take_events(resource, uri) };
             let Some(events) = events else {
                 return (is_access_check || self.accepts_idle_watches).then(idle_watch);
             };
@@ -96,12 +96,12 @@ impl Server {
         Some(respond(200, json!({ "metadata": { "resourceVersion": "50" }, "items": items }).to_string()))
     }
 
-    fn take_events(&mut self, resource: &str) -> Option<Vec<Value>> {
-        let Some((event, watches)) = self.shared_event.take_if(|_| resource == "secrets") else {
+    fn take_events(&mut self, resource: &str, uri: &str) -> Option<Vec<Value>> {
+        let Some(event) = self.shared_event.as_ref().filter(|_| resource == "secrets") else {
             return self.events.remove(resource);
         };
-        self.shared_event = (watches > 1).then(|| (event.clone(), watches - 1));
-        Some(vec![event])
+        let revision = event["object"]["metadata"]["resourceVersion"].as_str().unwrap();
+        (!uri.contains(&format!("resourceVersion={revision}"))).then(|| vec![event.clone()])
     }
 
     fn answer_lease(&mut self, method: &Method, is_dry_run: bool, body: &[u8]) -> Response<ResponseBody> {
