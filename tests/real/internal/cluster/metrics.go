@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 
+	"weir.dev/tests/real/internal/client"
 	"weir.dev/tests/real/internal/wait"
 )
 
@@ -37,6 +38,15 @@ func (m Metrics) Has(name string) bool {
 		}
 	}
 	return false
+}
+
+// ScrapeMetrics reads the /metrics of a server that wants TLS and a token.
+func ScrapeMetrics(ctx context.Context, scraper *client.Client) (Metrics, error) {
+	response, err := scraper.Write(ctx, http.MethodGet, "/metrics", nil)
+	if err != nil {
+		return nil, err
+	}
+	return parseMetrics(bytes.NewReader(response.Body))
 }
 
 // parseMetrics parses the Prometheus text format, dropping timestamps and exemplars.

@@ -55,6 +55,9 @@ func stablePort() (int, error) {
 	return 0, errors.New("no free port outside the ephemeral range")
 }
 
+// ClaimPort returns a free loopback port for a program that cannot report which one the kernel has given it.
+func ClaimPort() (int, error) { return stablePort() }
+
 func address(port int) string { return fmt.Sprintf("127.0.0.1:%d", port) }
 
 // ephemeralPorts returns the kernel's ephemeral port range, inclusive.
