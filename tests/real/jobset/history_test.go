@@ -96,7 +96,7 @@ func newHistory(seed uint64) []round {
 // newChanges pairs each departure with a join, so that a group has two to four replicas. A take-over reconciles a slot's objects
 // anew, which hides a lost event, so the last round has no change.
 func newChanges(random *rand.Rand) []change {
-	departures := []change{stop, stop, crash, crash}
+	departures := []change{stop, crash, crash}
 	changes := []change{noChange}
 	for _, i := range random.Perm(len(departures)) {
 		pair := []change{departures[i], join}

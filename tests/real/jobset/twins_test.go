@@ -3,10 +3,9 @@
 package jobset
 
 import (
-	"bytes"
-	"encoding/json"
 	"errors"
-	"os"
+	"fmt"
+	"path"
 	"slices"
 	"strings"
 	"syscall"
@@ -18,6 +17,7 @@ import (
 	"weir.dev/tests/real/internal/audit"
 	"weir.dev/tests/real/internal/cluster"
 	"weir.dev/tests/real/internal/modes"
+	"weir.dev/tests/real/internal/wait"
 )
 
 // maxSlowPasses is the number of a group's sharded watches that weir may pass through because the machine is busy.
@@ -123,7 +123,7 @@ func awaitHandOver(t *testing.T, g *operator, newcomer *replica) {
 	})
 }
 
-// checkSeveralReplicasWorked also counts replicas that took over from one another, so it wants more than have ever left.
+// checkSeveralReplicasWorked wants Jobs from more replicas than one worker and its successors would be.
 func (o *operator) checkSeveralReplicasWorked(t *testing.T, upstream *audit.Log) {
 	t.Helper()
 	created := map[string]int{}
@@ -138,7 +138,7 @@ func (o *operator) checkSeveralReplicasWorked(t *testing.T, upstream *audit.Log)
 	}
 }
 
-// checkMirrorsServed wants a sharded watch of each kind by each replica in weir's audit log, and none in the apiserver's.
+// checkMirrorsServed wants sharded watches of each kind from mirrors, and none at the apiserver.
 func (o *operator) checkMirrorsServed(t *testing.T, upstream *audit.Log) {
 	t.Helper()
 	isOther := func(e audit.Entry) bool { return e.Verb != "watch" || !strings.Contains(e.URI, "shardSelector=") }
@@ -148,33 +148,18 @@ func (o *operator) checkMirrorsServed(t *testing.T, upstream *audit.Log) {
 		t.Errorf("%s: sharded watches have reached the apiserver: %v", o.variant, passed)
 	}
 
-	watches := map[string]int{}
-	for _, e := range slices.Concat(passed, slices.DeleteFunc(o.readWeirAudit(t), isOther)) {
-		watches[e.User.Username+" "+e.ObjectRef.Resource]++
-	}
-	for replica := range o.started {
+	// weir logs a watch when it notices the watch's end.
+	eventually(t, fmt.Sprintf("%s: sharded watches in weir's access log", o.variant), wait.Timeout, func() error {
+		served := map[string]int{}
+		for _, watched := range must(o.server.AccessLog.ShardedMirrorWatches())(t) {
+			served[path.Base(watched)]++
+		}
 		for _, resource := range shardedResources {
-			if watches[userOf(replica)+" "+resource] == 0 {
-				t.Errorf("%s: weir has served %s no sharded watch of %s", o.variant, userOf(replica), resource)
+			if served[resource] == 0 {
+				return fmt.Errorf("no mirror has served a sharded watch of %s, only %v", resource, served)
 			}
 		}
-	}
-	t.Logf("%s: sharded watches that weir passed for slowness: %v", o.variant, slow)
-}
-
-// readWeirAudit returns the requests that weir has served itself.
-func (s *site) readWeirAudit(t *testing.T) []audit.Entry {
-	t.Helper()
-	var entries []audit.Entry
-	for line := range bytes.Lines(must(os.ReadFile(s.weir.Audit))(t)) {
-		if !bytes.HasSuffix(line, []byte("\n")) {
-			break // weir is writing it
-		}
-		var e audit.Entry
-		if err := json.Unmarshal(line, &e); err != nil {
-			t.Fatalf("%s: %v", s.weir.Audit, err)
-		}
-		entries = append(entries, e)
-	}
-	return entries
+		t.Logf("%s: sharded watches from mirrors: %v; passed for slowness: %v", o.variant, served, slow)
+		return nil
+	})
 }

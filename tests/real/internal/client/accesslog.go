@@ -98,6 +98,24 @@ func (l AccessLog) SlowPassesIn(output string) ([]SlowPass, error) {
 	return l.SlowPasses(passed)
 }
 
+// ShardedMirrorWatches returns the paths of the watches with a shard selector that mirrors have served, and that have ended.
+func (l AccessLog) ShardedMirrorWatches() ([]string, error) {
+	var paths []string
+	for _, file := range l {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			return nil, err
+		}
+		for raw := range bytes.Lines(text) {
+			line := logLine(raw)
+			if bytes.Contains(raw, []byte("shard_selector")) && line.field("verb") == "watch" && line.field("source") == "mirror" && line.field("code") == "200" {
+				paths = append(paths, line.field("path"))
+			}
+		}
+	}
+	return paths, nil
+}
+
 func (l AccessLog) find(auditID string) (logLine, error) {
 	for _, file := range l {
 		text, err := os.ReadFile(file)
