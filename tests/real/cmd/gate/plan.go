@@ -162,6 +162,7 @@ var longPlans = []plan{
 	{name: "controllers", dir: "controllers", seconds: 254, programs: []string{manager}},
 	{name: "sharding", dir: "sharding", seconds: 448, skip: moduleTests, needs: []*tool{git}, needsWeir: true},
 	{name: "sharding-module", dir: "sharding", only: moduleTests, needs: []*tool{git}, needsWeir: true},
+	{name: "jobset", dir: "jobset", seconds: 231, waits: true, programs: []string{"controllers"}, needs: []*tool{jobSet}, needsWeir: true},
 	{name: "groups", dir: "groups", seconds: 32, only: "^Test(RL01_|ResourceInSeparateEtcd|NewBuiltInGroup)"},
 	{name: "kubelet", dir: "kubelet", seconds: 139},
 	{name: "inputs", dir: "inputs", seconds: 69, needsWeir: true},

@@ -30,7 +30,7 @@ func allPlans(ctx context.Context, s settings) ([]plan, error) {
 	outcome := list.run(ctx, func(line []byte) {
 		dir := strings.TrimPrefix(strings.TrimSpace(string(line)), "weir.dev/tests/real/")
 		// The package cases runs last, on the results of all others. The others have tests for the long mode only.
-		isLeftOut := slices.Contains([]string{"cases", "airflow", "cilium", "faults/outages", "memory", "mutations", "network", "nodes", "released", "whole"}, dir)
+		isLeftOut := slices.Contains([]string{"cases", "airflow", "cilium", "faults/outages", "jobset", "memory", "mutations", "network", "nodes", "released", "whole"}, dir)
 		if !isLeftOut && !slices.ContainsFunc(gatePlans, func(p plan) bool { return p.dir == dir }) {
 			plans = append(plans, plan{name: strings.Replace(dir, "internal/", "", 1), dir: dir})
 		}

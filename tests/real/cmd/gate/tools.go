@@ -80,6 +80,7 @@ var (
 	}
 	newestAPIServer = &tool{name: "the newest kube-apiserver", pinned: []string{"tests/real/install-newest.sh"}}
 	cilium          = &tool{name: "Cilium's agent", pinned: []string{"tests/real/install-cilium.sh"}}
+	jobSet          = &tool{name: "JobSet", pinned: []string{"tests/real/install-jobset.sh"}}
 	certManager     = &tool{name: "cert-manager", pinned: []string{"tests/real/install-cert-manager.sh"}}
 
 	chartHAProxy = &tool{
