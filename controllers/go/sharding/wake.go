@@ -15,14 +15,17 @@ import (
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 )
 
 const (
 	// recentAge is the age up to which objects are woken when a wake may have been lost. It outlasts the grace period of most
 	// pods. Without a bound, each step of a rolling update would reconcile every object of the group.
 	recentAge = 10 * time.Minute
-	// maxWoken objects take 1.7 kB of a heartbeat, and so 54 kB of the Lease of 32 members.
-	maxWoken = 100
+	// maxWoken is shared among the heartbeats of a group's members. It takes 54 kB of the Lease, and allows 640 wakes a second.
+	maxWoken = 3200
+	// maxUnsent objects may wait for a heartbeat. With more, all recent objects are woken instead.
+	maxUnsent = 50_000
 )
 
 // Wake names objects that should be reconciled again.
@@ -39,13 +42,9 @@ func (w Wake) Has(primary metav1.Object) bool { return w.hashes[hashOf(primary.G
 // MayHave reports whether that may have happened unseen, as while the child's slot moved. It is true only for objects that are
 // up to ten minutes old, most of which have no predecessor.
 func (w Wake) MayHave(primary metav1.Object) bool {
-	return w.recent.Has(SlotOf(primary.GetUID())) && isRecent(primary)
-}
-
-// isRecent is also true if a transform has removed the time.
-func isRecent(o metav1.Object) bool {
-	created := o.GetCreationTimestamp()
-	return created.IsZero() || time.Since(created.Time) < recentAge
+	created := primary.GetCreationTimestamp()
+	// A transform may have removed the time.
+	return w.recent.Has(SlotOf(primary.GetUID())) && (created.IsZero() || time.Since(created.Time) < recentAge)
 }
 
 func (w Wake) isEmpty() bool { return len(w.hashes) == 0 && w.recent.Len() == 0 }
@@ -64,12 +63,12 @@ func (w *Wake) add(other Wake) {
 	}
 }
 
-// take removes and returns as much as one heartbeat has room for.
-func (w *Wake) take() Wake {
+// take removes and returns as much as the heartbeat of one of the members has room for.
+func (w *Wake) take(members int) Wake {
 	taken := Wake{recent: w.recent}
 	w.recent = Slots{}
 	for hash := range w.hashes {
-		if len(taken.hashes) == maxWoken {
+		if len(taken.hashes) > (maxWoken-1)/max(members, 1) {
 			break
 		}
 		taken.addHash(hash)
@@ -147,16 +146,15 @@ func wakeBetween(last, current string) Wake {
 	return b.wake
 }
 
-// Wake asks the member that owns the object to reconcile it again. The request goes out with the next heartbeat, within about
-// five seconds. Call it for an object with the name of a deleted one, when a child of the deleted object goes.
-func (m *Member) Wake(primary metav1.Object) {
+// Wake asks the member that owns the object with this uid to reconcile it again. The request goes out with the next heartbeat,
+// within about five seconds. Call it for an object with the name of a deleted one, when a child of the deleted object goes.
+func (m *Member) Wake(uid types.UID) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	// Only older objects wait for a later heartbeat, so there are never more than the group has.
-	if len(m.unsentWake.hashes) >= maxWoken && isRecent(primary) {
-		m.unsentWake.recent = m.unsentWake.recent.with(SlotOf(primary.GetUID()))
+	if len(m.unsentWake.hashes) < maxUnsent {
+		m.unsentWake.addHash(hashOf(uid))
 	} else {
-		m.unsentWake.addHash(hashOf(primary.GetUID()))
+		m.unsentWake.recent = allSlots
 	}
 }
 
@@ -173,7 +171,7 @@ func (l *loop) nextBeat() beat {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.heartbeat++
-	b := beat{count: l.heartbeat, wakes: l.sentWakes, wake: l.unsentWake.take()}
+	b := beat{count: l.heartbeat, wakes: l.sentWakes, wake: l.unsentWake.take(l.table.count())}
 	if !b.wake.isEmpty() {
 		b.wakes++
 	}
@@ -205,6 +203,13 @@ func (m *Member) receiveWakes(l *lease) {
 	var all Wake
 	for name := range l.Members {
 		all.add(wakeBetween(m.state.seen.heartbeats[name].value, l.annotations[heartbeatPrefix+name]))
+	}
+	// In a rolling update, one member after the other opens slots.
+	m.unswept = m.unswept.union(all.recent).intersect(m.open)
+	all.recent = Slots{}
+	if m.unswept.Len() > 0 && m.now() >= m.nextSweep {
+		all.recent, m.unswept = m.unswept, Slots{}
+		m.nextSweep = m.now() + m.state.times.sweep
 	}
 	// The objects of any other slot are enqueued when it opens.
 	all = all.within(m.open)

@@ -4,7 +4,6 @@ package sharding
 
 import (
 	"fmt"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -50,13 +49,13 @@ func TestWakeArrivesOnceAlsoAfterAFailedPatch(t *testing.T) {
 		g.pass(40)
 		old, bystander := countWakes(b, time.Hour), countWakes(b, time.Minute)
 		bystander.object.UID = otherUIDIn(SlotOf(old.object.UID))
-		a.Wake(&old.object)
+		a.Wake(old.object.UID)
 		g.pass(30)
 		if got := old.count.Load(); got != 1 {
 			t.Fatalf("the object was woken %d times", got)
 		}
 
-		a.Wake(&old.object)
+		a.Wake(old.object.UID)
 		a.refusesPatches.Store(true)
 		g.pass(7)
 		a.refusesPatches.Store(false)
@@ -71,13 +70,13 @@ func TestRecentObjectsAreWokenWhenAnotherSlotHasMoved(t *testing.T) {
 	inGroup(t, func(t *testing.T, g *testGroup) {
 		a, b := g.start("a", withOwnedKind), g.start("b", withOwnedKind)
 		g.start("c", withOwnedKind)
-		g.pass(60)
+		g.pass(90)
 		recent, old := countWakes(b, time.Minute), countWakes(b, time.Hour)
 		a.isCut.Store(true)
 		g.pass(12)
 		early := recent.count.Load()
-		g.pass(25)
-		if late := recent.count.Load(); early != 0 || late == 0 || old.count.Load() != 0 {
+		g.pass(50)
+		if late := recent.count.Load(); early != 0 || late == 0 || late > 2 || old.count.Load() != 0 {
 			t.Errorf("the recent object was woken %d times before the move and %d in all, the old one %d times", early, late, old.count.Load())
 		}
 	})
@@ -87,28 +86,35 @@ func TestManyWakesAllArriveInHeartbeatsOfBoundedSize(t *testing.T) {
 	inGroup(t, func(t *testing.T, g *testGroup) {
 		a := g.start("a")
 		g.pass(30)
-		var objects []*metav1.ObjectMeta
-		for i := range 5 * maxWoken {
-			created := time.Now().Add(-time.Duration(i%2) * time.Hour)
-			objects = append(objects, &metav1.ObjectMeta{UID: types.UID(fmt.Sprint(i, "-uid")), CreationTimestamp: metav1.NewTime(created)})
-			a.Wake(objects[i])
+		for i := range 3 * maxWoken {
+			a.Wake(types.UID(fmt.Sprint(i, "-uid")))
 		}
-		var woken sync.Map
+		var woken atomic.Int64
 		a.OnWake(func(w Wake) {
-			if len(w.hashes) > maxWoken {
+			if woken.Add(int64(len(w.hashes))); len(w.hashes) > maxWoken {
 				t.Errorf("a heartbeat has %d objects", len(w.hashes))
 			}
-			for _, o := range objects {
-				if w.Has(o) || w.MayHave(o) {
-					woken.Store(o, true)
-				}
-			}
 		})
+		if g.pass(30); woken.Load() != 3*maxWoken {
+			t.Errorf("%d objects were woken", woken.Load())
+		}
+	})
+}
+
+func TestRecentObjectsAreWokenAtMostOnceInThirtySeconds(t *testing.T) {
+	inGroup(t, func(t *testing.T, g *testGroup) {
+		a := g.start("a")
 		g.pass(30)
-		for _, o := range objects {
-			if _, isWoken := woken.Load(o); !isWoken {
-				t.Fatalf("%s was not woken", o.UID)
-			}
+		recent := countWakes(a, time.Minute)
+		for range 25 {
+			a.mu.Lock()
+			a.unsentWake.recent = allSlots
+			a.mu.Unlock()
+			g.pass(1)
+		}
+		during := recent.count.Load()
+		if g.pass(90); during != 1 || recent.count.Load() != 2 {
+			t.Errorf("the object was woken %d times at first, and %d times in all", during, recent.count.Load())
 		}
 	})
 }

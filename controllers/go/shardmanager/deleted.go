@@ -2,7 +2,7 @@
 //
 // A tombstone keeps the uid of a deleted object, and with it the slot. Without a tombstone in an open slot, the name's own hash
 // gives the slot. In both cases the library first asks the server, since another member may cache an object of that name. If
-// that has another uid, the tombstone ends.
+// that has another uid, the tombstone ends, and the request goes on to that object's member as a wake.
 
 package shardmanager
 
@@ -30,6 +30,7 @@ func (g *gate) reconcileDeleted(ctx context.Context, request reconcile.Request, 
 	if live != "" {
 		if live != deleted.GetUID() {
 			g.kind.tombstones.supersede(key, deleted.GetUID())
+			g.group.wakeSuccessor(live)
 		}
 		return reconcile.Result{}, nil
 	}
@@ -110,22 +111,29 @@ func (g *Group) isOpen(uid types.UID) bool {
 	return isOpen
 }
 
-// buryOwner leaves a tombstone for a child's controller that is primary and not cached, and returns its kind and key.
-func (c *shardedCache) buryOwner(child metav1.Object) (*kind, client.ObjectKey) {
+// controllerOf returns a nil kind unless the child's controller is primary.
+func (g *Group) controllerOf(child metav1.Object) (*kind, client.ObjectKey, types.UID) {
 	owner := metav1.GetControllerOfNoCopy(child)
 	if owner == nil {
-		return nil, client.ObjectKey{}
+		return nil, client.ObjectKey{}, ""
 	}
-	g := c.group
 	g.mu.RLock()
+	defer g.mu.RUnlock()
 	k := g.kinds[schema.FromAPIVersionAndKind(owner.APIVersion, owner.Kind).GroupKind()]
-	g.mu.RUnlock()
-	key := client.ObjectKey{Namespace: child.GetNamespace(), Name: owner.Name}
-	if k == nil || k.key != sharding.Primary || len(g.cached(k, key)) > 0 {
+	if k == nil || k.key != sharding.Primary {
+		return nil, client.ObjectKey{}, ""
+	}
+	return k, client.ObjectKey{Namespace: child.GetNamespace(), Name: owner.Name}, owner.UID
+}
+
+// buryOwner leaves a tombstone for a child's controller that is primary and not cached, and returns its kind and key.
+func (c *shardedCache) buryOwner(child metav1.Object) (*kind, client.ObjectKey) {
+	k, key, uid := c.group.controllerOf(child)
+	if k == nil || len(c.group.cached(k, key)) > 0 {
 		return nil, client.ObjectKey{}
 	}
 	key = c.scoped(k, key)
-	g.bury(k, key, owner.UID)
+	c.group.bury(k, key, uid)
 	return k, key
 }
 
@@ -162,11 +170,7 @@ func (h tombstoneHandler) OnAdd(item any, isInInitialList bool) {
 }
 
 func (h tombstoneHandler) OnUpdate(old, item any) {
-	if isLeavingItsOwner(objectOf(old), objectOf(item)) {
-		h.noteLeaving(old)
-	} else {
-		h.noteChild(old)
-	}
+	h.noteChild(old)
 	h.noteChild(item)
 	h.next.OnUpdate(old, item)
 }
@@ -175,24 +179,16 @@ func (h tombstoneHandler) OnDelete(item any) {
 	last := objectOf(item)
 	if last != nil && h.isPrimary() {
 		h.cache.group.bury(h.kind, client.ObjectKeyFromObject(last), last.GetUID())
-		// The events of its children may have come first, while the object was still cached.
-		h.cache.group.lookForSuccessor(h.kind, client.ObjectKeyFromObject(last), last.GetUID())
+		h.cache.makeUpForLostChild(h.kind, last)
+	} else if last != nil && h.kind != nil {
+		h.cache.group.noteLostChild(last)
 	}
-	h.noteLeaving(last)
+	h.noteChild(last)
 	h.next.OnDelete(item)
 }
 
 func (h tombstoneHandler) noteChild(item any) {
 	if child, hasMetadata := item.(metav1.Object); hasMetadata && !h.isPrimary() {
 		h.cache.buryOwner(child)
-	}
-}
-
-// noteLeaving is noteChild for an event that the owner's successor may wait for. Every member gets those of an undeclared kind.
-func (h tombstoneHandler) noteLeaving(item any) {
-	if child, hasMetadata := item.(metav1.Object); hasMetadata && !h.isPrimary() {
-		if k, key := h.cache.buryOwner(child); k != nil && h.kind != nil {
-			h.cache.group.lookForSuccessor(k, key, metav1.GetControllerOfNoCopy(child).UID)
-		}
 	}
 }

@@ -21,6 +21,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	utilcache "k8s.io/apimachinery/pkg/util/cache"
 	"k8s.io/client-go/rest"
 	toolscache "k8s.io/client-go/tools/cache"
 	"k8s.io/klog/v2"
@@ -63,8 +64,6 @@ type Group struct {
 	// election is set with the cache. The manager may not use it.
 	election  *election.Lock
 	readyOnce sync.Once
-	// freedNames starts the search for successors at its first call.
-	freedNames func() freedNames
 
 	// bindMu makes sure that a handler and a source of one controller meet, whichever starts first.
 	bindMu  sync.Mutex
@@ -96,6 +95,8 @@ type kind struct {
 	isReferenced atomic.Bool
 	tombstones   *tombstones
 	elsewhere    *elsewhere
+	// lostChildren has the uids of cached objects that have lost a child within maxLag.
+	lostChildren *utilcache.Expiring
 }
 
 // Option configures [New].
@@ -138,7 +139,6 @@ func New(config *rest.Config, name string, options ...Option) (*Group, error) {
 	g.logger = log.Log.WithName("sharding")
 	g.stopping, g.stop = context.WithCancel(context.Background())
 	g.failed, g.fail = context.WithCancelCause(context.Background())
-	g.freedNames = sync.OnceValue(g.findSuccessors)
 	for _, option := range options {
 		option(g)
 	}
@@ -230,7 +230,7 @@ func (g *Group) resolveKinds(scheme *runtime.Scheme) error {
 		}
 		k := &kind{
 			key: d.key, gvk: gvk, hasOnlyChildren: d.hasOnlyChildren,
-			tombstones: newTombstones(clock.RealClock{}), elsewhere: newElsewhere(clock.RealClock{}),
+			tombstones: newTombstones(clock.RealClock{}), elsewhere: newElsewhere(clock.RealClock{}), lostChildren: utilcache.NewExpiring(),
 		}
 		if known := kinds[gvk.GroupKind()]; known != nil {
 			if known.key != d.key {

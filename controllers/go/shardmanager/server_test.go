@@ -63,7 +63,8 @@ type rig struct {
 	stop    context.CancelFunc
 	result  chan error
 	// isOverloaded gives a forbidden request 503 in place of 403.
-	isOverloaded atomic.Bool
+	isOverloaded  atomic.Bool
+	pausesWatches atomic.Bool
 
 	mu        sync.Mutex
 	lease     coordinationv1.Lease
@@ -241,6 +242,9 @@ func (r *rig) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 	case query.Has("watch"):
 		revision, _ = strconv.Atoi(query.Get("resourceVersion"))
 		wait.UntilWithContext(request.Context(), func(context.Context) {
+			if r.pausesWatches.Load() {
+				return
+			}
 			objects, revision = r.since(kind, revision)
 			for _, o := range objects {
 				change := watch.Added

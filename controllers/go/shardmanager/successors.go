@@ -1,7 +1,7 @@
-// Wakes an object that was created again when a child of its predecessor goes.
+// Wakes an object that was created again when a child of its predecessor changes or goes.
 //
-// Without sharding, the child's event enqueues the name. But the child has the slot of the predecessor's uid. So the member that
-// sees the event asks the server who has the name now, and has that object's member woken through the Lease.
+// Without sharding, the child's event enqueues the name. But the child has the slot of the predecessor's uid. So the request
+// reaches the gate of that slot's member, which finds the successor at the server and has it woken through the Lease.
 
 package shardmanager
 
@@ -13,76 +13,47 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/client-go/util/workqueue"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/reconcile"
 
 	"weir.dev/controllers/sharding"
 )
 
-const (
-	// gatherDelay lets the deletions of an object and of its children share one get.
-	gatherDelay = time.Second
-	// maxRetries takes four minutes, from a delay of one second. So the queue holds at most the names of that time.
-	maxRetries = 8
-)
+// maxLag is how far the watch of a primary kind may be behind that of its children. A member leaves if a watch fails for so long.
+const maxLag = 2 * time.Minute
 
-// freedName is the name of a primary object that has been deleted.
-type freedName struct {
-	kind *kind
-	key  client.ObjectKey
-}
-
-type freedNames = workqueue.TypedRateLimitingInterface[freedName]
-
-// findSuccessors returns a queue whose names are looked up until the member leaves.
-func (g *Group) findSuccessors() freedNames {
-	names := workqueue.NewTypedRateLimitingQueue(workqueue.NewTypedItemExponentialFailureRateLimiter[freedName](time.Second, time.Hour))
-	context.AfterFunc(g.stopping, names.ShutDown)
-	for range maxChecks {
-		go func() {
-			for name, isOver := names.Get(); !isOver; name, isOver = names.Get() {
-				if err := g.wakeSuccessor(name); err == nil || g.stopping.Err() != nil {
-					names.Forget(name)
-				} else if names.NumRequeues(name) < maxRetries {
-					names.AddRateLimited(name)
-				} else {
-					names.Forget(name)
-					g.logger.Error(err, "cannot tell whether an object was created again", "kind", name.kind.gvk.Kind, "name", name.key.String())
-				}
-				names.Done(name)
-			}
-		}()
-	}
-	return names
-}
-
-// lookForSuccessor leaves a slot that is not open to the wake that follows its opening. In a group without owned kinds, every
-// member sees the events of all children.
-func (g *Group) lookForSuccessor(k *kind, key client.ObjectKey, deleted types.UID) {
-	if g.isOpen(deleted) && slices.ContainsFunc(g.declared, func(d declaration) bool { return d.key == sharding.Owned }) {
-		g.freedNames().AddAfter(freedName{k, key}, gatherDelay)
+// wakeSuccessor does nothing in a group without owned kinds, where every member sees the events of all children.
+func (g *Group) wakeSuccessor(uid types.UID) {
+	if slices.ContainsFunc(g.declared, func(d declaration) bool { return d.key == sharding.Owned }) {
+		g.member.Wake(uid)
 	}
 }
 
-func (g *Group) wakeSuccessor(name freedName) error {
-	ctx, cancel := context.WithTimeout(g.stopping, checkTimeout)
-	defer cancel()
-	found, err := g.cache.lookUpMetadata(ctx, name.kind, name.key)
-	if found != nil && err == nil {
-		g.member.Wake(found)
+// noteLostChild remembers that a child has gone while its owner seemed alive. The child's event may have overtaken the owner's
+// deletion, and its request then finds the predecessor in the cache.
+func (g *Group) noteLostChild(child metav1.Object) {
+	k, key, uid := g.controllerOf(child)
+	if k != nil && slices.ContainsFunc(g.cached(k, key), func(o metav1.Object) bool { return o.GetUID() == uid && o.GetDeletionTimestamp() == nil }) {
+		k.lostChildren.Set(uid, nil, maxLag)
 	}
-	return err
 }
 
-// isLeavingItsOwner is true for the updates that happen to the children of a deleted object. Other children of an owner that is
-// not cached, as one outside the cache's selector, may change all the time.
-func isLeavingItsOwner(old, child client.Object) bool {
-	if old == nil || child == nil {
-		return false
+// makeUpForLostChild is called for a deleted object, whose delete event the controller's predicates may drop.
+func (c *shardedCache) makeUpForLostChild(k *kind, deleted client.Object) {
+	if _, hasLost := k.lostChildren.Get(deleted.GetUID()); !hasLost {
+		return
 	}
-	owner := metav1.GetControllerOfNoCopy(old)
-	return child.GetDeletionTimestamp() != nil || owner != nil && !metav1.IsControlledBy(child, &metav1.ObjectMeta{UID: owner.UID})
+	go func() {
+		c.checks <- struct{}{}
+		defer func() { <-c.checks }()
+		ctx, cancel := context.WithTimeout(c.group.stopping, checkTimeout)
+		defer cancel()
+		if live, err := c.liveUID(ctx, k, client.ObjectKeyFromObject(deleted)); live != "" {
+			c.group.wakeSuccessor(live)
+		} else if err != nil && c.group.stopping.Err() == nil {
+			c.group.logger.Error(err, "cannot tell whether an object was created again")
+		}
+	}()
 }
 
 // wake enqueues a successor as its controller's Owns would. An object that only may have missed an event has to pass the

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/controller-runtime/pkg/builder"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/event"
@@ -45,6 +44,7 @@ func TestEventOfAPredecessorsChildWakesTheSuccessor(t *testing.T) {
 	t.Parallel()
 	for name, change := range map[string]func(*rig){
 		"deleted": func(r *rig) { r.remove("Secret", "ours") },
+		"changed": func(r *rig) { r.label("Secret", "ours", "done") },
 		"orphaned": func(r *rig) {
 			r.edit("Secret", "ours", func(o *metav1.PartialObjectMetadata) { o.OwnerReferences = nil })
 		},
@@ -73,24 +73,40 @@ func TestSuccessorIsWokenIfTheChildsEventOvertakesThePredecessors(t *testing.T) 
 	r.remove("Secret", "ours")
 	r.await("the child's event", func() bool { return len(r.recorded("")) > calls })
 
-	// The first gets are refused.
-	r.forbid("get pods")
+	// The server has the successor before the member hears of the deletion.
+	r.pausesWatches.Store(true)
 	r.remove("Pod", "ours")
 	successor := r.putAged("ours", theirs, time.Hour)
-	r.await("a retry", func() bool { return r.countRequests("get pods") > 1 })
-	r.forbid("")
+	r.pausesWatches.Store(false)
 	r.awaitHeartbeat(successor)
 }
 
-func TestOnlyAChildThatLeavesItsOwnerCausesALookUp(t *testing.T) {
-	child := func(owner types.UID, deleted *metav1.Time) client.Object {
-		references := []metav1.OwnerReference{{UID: owner, Controller: new(true)}}
-		return &metav1.PartialObjectMetadata{OwnerReferences: references, DeletionTimestamp: deleted}
+func TestOnlyARequestThatPassesThePredicatesWakesASuccessor(t *testing.T) {
+	r := twoPods(t, manager.Options{})
+	r.put("Secret", "excluded", theirs, r.put("Pod", "excluded", ours))
+	r.complete(r.pods().Owns(secret).WithEventFilter(isIncluded), r.recorder(""))
+	r.start()
+	r.awaitOpeningWake()
+
+	// The first gets are refused.
+	r.forbid("get pods")
+	successors := map[string]string{}
+	for _, name := range []string{"excluded", "ours"} {
+		r.remove("Pod", name)
+		successors[name] = r.putAged(name, theirs, time.Hour)
+		r.remove("Secret", name)
 	}
-	old := child("a", nil)
-	got := fmt.Sprint(isLeavingItsOwner(old, child("a", nil)), isLeavingItsOwner(old, child("b", nil)), isLeavingItsOwner(old, child("a", new(metav1.Now()))))
-	expectEqual(t, "an edit, an adoption and a finalization", got, "false true true")
+	r.await("a retry", func() bool { return r.countRequests("get pods") > 1 })
+	r.forbid("")
+	r.awaitHeartbeat(successors["ours"])
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if strings.Contains(strings.Join(r.patches, ""), successors["excluded"]) {
+		t.Error("an excluded object was woken")
+	}
 }
+
+var isIncluded = predicate.NewPredicateFuncs(func(o client.Object) bool { return !strings.HasPrefix(o.GetName(), "excluded") })
 
 func TestWakeReachesOnlyObjectsThatCanBeWaiting(t *testing.T) {
 	r := twoPods(t, manager.Options{})
@@ -101,8 +117,7 @@ func TestWakeReachesOnlyObjectsThatCanBeWaiting(t *testing.T) {
 	r.putAged("excluded", 2, time.Minute)
 	r.putAged("in another slot", 3, time.Minute)
 	last := r.putAged("excluded last", 4, time.Hour)
-	isIncluded := builder.WithPredicates(predicate.NewPredicateFuncs(func(o client.Object) bool { return !strings.HasPrefix(o.GetName(), "excluded") }))
-	r.complete(builder.ControllerManagedBy(r.manager).For(pod, isIncluded).Owns(secret), r.recorder("owner"))
+	r.complete(builder.ControllerManagedBy(r.manager).For(pod, builder.WithPredicates(isIncluded)).Owns(secret), r.recorder("owner"))
 	r.complete(r.pods(), r.recorder("without children"))
 	r.start()
 	r.awaitOpeningWake()

@@ -29,6 +29,7 @@ pub(crate) struct Times {
     pub(crate) expiry: Duration,
     /// From a claim to giving up on the caches.
     pub(crate) sync_limit: Duration,
+    pub(crate) sweep: Duration,
 }
 
 impl Times {
@@ -43,6 +44,7 @@ impl Times {
             deadline: seconds(15.0),
             expiry: seconds(20.0),
             sync_limit: seconds(120.0),
+            sweep: seconds(30.0),
         }
     }
 }

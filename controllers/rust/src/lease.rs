@@ -13,7 +13,7 @@ use crate::decide::{Action, PAST_DEADLINE};
 use crate::error::Error;
 use crate::ownership::Ownership;
 use crate::table::{Change, Lease, Metadata, new_lease};
-use crate::wake::{Beat, Wake};
+use crate::wake::Beat;
 
 const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 const DRY_RUN: &str = "?dryRun=All";
@@ -182,7 +182,7 @@ impl LeaseLoop {
         self.heartbeat += 1;
         let name = self.ownership.name();
         let sent = self.ownership.now();
-        let wake = self.ownership.change_unsent_wake(Wake::take);
+        let wake = self.ownership.change_unsent_wake(|unsent| unsent.take(lease.members.len()));
         let beat = Beat { count: self.heartbeat, wakes: self.sent_wakes + u64::from(!wake.is_empty()), wake };
         let response = self.api.patch("", &lease.patch(name, &beat, change)).await;
         let response =

@@ -98,6 +98,9 @@ struct Inner {
     table: Members,
     /// Goes out with the next heartbeat.
     unsent_wake: Wake,
+    /// The slots whose recent objects are woken at `next_sweep`.
+    unswept: Slots,
+    next_sweep: Duration,
     /// The reason for leaving, unless that is a shutdown.
     failure: Option<Error>,
     /// A gate was dropped, as it is when its controller ends or panics.
@@ -210,6 +213,8 @@ impl Ownership {
             caches: Vec::new(),
             table: Members::new(),
             unsent_wake: Wake::default(),
+            unswept: Slots::default(),
+            next_sweep: Duration::ZERO,
             failure: None,
             has_lost_gate: false,
             is_ready: false,
@@ -370,6 +375,12 @@ impl Ownership {
 
     fn receive_wakes(&self, inner: &mut Inner, lease: &Lease) {
         let mut wake = inner.state.seen.new_wakes(lease);
+        // In a rolling update, one member after the other opens slots.
+        inner.unswept = inner.unswept.union(std::mem::take(&mut wake.recent)).intersect(inner.open);
+        if !inner.unswept.is_empty() && self.now() >= inner.next_sweep {
+            wake.recent = std::mem::take(&mut inner.unswept);
+            inner.next_sweep = self.now() + self.times.sweep;
+        }
         // The objects of any other slot are enqueued when it opens.
         wake.retain(inner.open);
         if inner.has_children() && !wake.is_empty() {

@@ -14,8 +14,10 @@ use crate::slots::{Slots, hash_of, slot_of_hash};
 /// The age up to which objects are woken when a wake may have been lost. It outlasts the grace period of most pods.
 /// Without a bound, each step of a rolling update would reconcile every object of the group.
 const RECENT_SECONDS: i64 = 600;
-/// So many objects take 1.7 kB of a heartbeat, and so 54 kB of the Lease of 32 members.
-const MAX_WOKEN: usize = 100;
+/// Shared among the heartbeats of a group's members. It takes 54 kB of the Lease, and allows 640 wakes a second.
+const MAX_WOKEN: usize = 3200;
+/// The objects that may wait for a heartbeat. With more, all recent objects are woken instead.
+const MAX_UNSENT: usize = 50_000;
 /// Stands for an empty field.
 const NONE: &str = "-";
 
@@ -63,13 +65,11 @@ impl Wake {
         self.hashes.contains(&hash) || self.recent.has(slot_of_hash(hash)) && is_recent(object)
     }
 
-    /// Only older objects wait for a later heartbeat, so there are never more than the group has.
     pub(crate) fn add_object(&mut self, object: &ObjectMeta) {
-        let hash = hash_of_object(object);
-        if self.hashes.len() >= MAX_WOKEN && is_recent(object) {
-            self.recent = self.recent.with(slot_of_hash(hash));
+        if self.hashes.len() < MAX_UNSENT {
+            self.hashes.insert(hash_of_object(object));
         } else {
-            self.hashes.insert(hash);
+            self.recent = Slots::ALL;
         }
     }
 
@@ -78,9 +78,10 @@ impl Wake {
         self.hashes.extend(&other.hashes);
     }
 
-    /// Removes and returns as much as one heartbeat has room for.
-    pub(crate) fn take(&mut self) -> Self {
-        let hashes = std::iter::from_fn(|| self.hashes.pop_first()).take(MAX_WOKEN).collect();
+    /// Removes and returns as much as the heartbeat of one of the members has room for.
+    pub(crate) fn take(&mut self, members: usize) -> Self {
+        let room = MAX_WOKEN.div_ceil(members.max(1));
+        let hashes = std::iter::from_fn(|| self.hashes.pop_first()).take(room).collect();
         Self { hashes, recent: std::mem::take(&mut self.recent) }
     }
 

@@ -111,7 +111,7 @@ async fn recent_objects_are_woken_when_another_slot_has_moved() {
         let server = with_maps(vec![map_created_at(created, 1)]);
         let [mut low, high] = two_members(&server).await;
         drop(high);
-        pass(40).await;
+        pass(60).await;
         assert_eq!([low.member.status().open, taken(&mut low.changed_maps).len()], [256, expected]);
     }
 }
