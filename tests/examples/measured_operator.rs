@@ -53,9 +53,9 @@ async fn main() -> anyhow::Result<()> {
     Ok(Box::pin(member.run_controller(controller, reconcile, retry, Arc::new(()))).await?)
 }
 
-fn reconcile(object: Arc<ConfigMap>, _: Arc<()>) -> std::future::Ready<Result<Action, Infallible>> {
+async fn reconcile(object: Arc<ConfigMap>, _: Arc<()>) -> Result<Action, Infallible> {
     let _ = writeln!(io::stdout(), "reconciled {}", object.name_any());
-    ready(Ok(Action::await_change()))
+    Ok(Action::await_change())
 }
 
 fn retry(_: Arc<ConfigMap>, never: &Infallible, _: Arc<()>) -> Action {

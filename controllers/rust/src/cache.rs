@@ -154,7 +154,7 @@ where
             match event {
                 None => {
                     self.enqueue(self.ownership.take_opened(self.id), self.ownership.take_woken(self.id))
-                        .await
+                        .await;
                 }
                 Some(Ok(event)) => {
                     if !matches!(event, Event::Init | Event::InitApply(_)) {
