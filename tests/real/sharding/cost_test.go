@@ -54,7 +54,7 @@ func BenchmarkMemberCost(b *testing.B) {
 	fmt.Printf("\n%d objects with a child each. Bytes are in MB, and times n as a multiple of a sole member's.\n\n", count)
 	fmt.Println("| Server | Library | Members | Objects | Baseline | Heap above it | × n | Received | × n |")
 	fmt.Println("|---|---|---|---|---|---|---|---|---|")
-	for _, server := range slices.Backward(servers) {
+	for _, server := range []server{throughWeir, gateOn} {
 		members := measureCost(b, server, objects, programs)
 		for _, p := range programs {
 			var sole *measured
