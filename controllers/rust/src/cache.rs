@@ -21,7 +21,8 @@ use crate::key::Key;
 use crate::ownership::{CacheId, Ownership, Target};
 use crate::selector::{Selecting, is_refusal};
 use crate::slots::{Slots, slot_of};
-use crate::successors::{Name, Successors, Suspects};
+use crate::successors::Successors;
+use crate::suspects::{Name, Suspects};
 use crate::triggers::{Trigger, Triggers};
 use crate::wake::Wake;
 
@@ -93,7 +94,7 @@ where
     }
 
     pub(crate) async fn run(mut self) {
-        let reader = health::require_reader(
+        let reader = health::require_reader::<K>(
             Arc::clone(&self.ownership),
             self.triggers.clone(),
             Weak::clone(&self.polls),
@@ -317,7 +318,7 @@ where
         let note = |api_version: &str, kind: &str, name: &str| {
             for suspects in self.ownership.suspects(api_version, kind) {
                 let name = Name { namespace: metadata.namespace.clone(), name: name.to_owned() };
-                suspects.add(name, &self.ownership);
+                suspects.add(name);
             }
         };
         if self.key != Key::Primary {

@@ -13,7 +13,6 @@ use tokio::time::Instant;
 
 use crate::error::Error;
 use crate::ownership::Ownership;
-use crate::triggers::Trigger;
 
 /// Counts the polls of a trigger stream.
 #[derive(Debug, Default)]
@@ -78,7 +77,7 @@ fn unless_forbidden<K: Resource<DynamicType = ()>>(verb: &str, error: &kube::Err
 /// Makes the member leave if triggers wait for the sync limit and their stream is not polled.
 pub(crate) async fn require_reader<K: Resource<DynamicType = ()>>(
     ownership: Arc<Ownership>,
-    triggers: mpsc::Sender<Trigger<K>>,
+    triggers: mpsc::Sender<impl Sized>,
     polls: Weak<Polls>,
 ) {
     let times = ownership.times;

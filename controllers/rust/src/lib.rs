@@ -42,6 +42,7 @@ mod ownership;
 mod selector;
 mod slots;
 mod successors;
+mod suspects;
 mod table;
 #[cfg(test)]
 mod tests;

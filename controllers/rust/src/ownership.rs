@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::decide::{Action, State, Times};
 use crate::error::Error;
 use crate::slots::{SLOT_COUNT, Slots};
-use crate::successors::Suspects;
+use crate::suspects::Suspects;
 use crate::table::{Lease, Members, PLACEHOLDER, free_slots, new_name};
 use crate::wake::Wake;
 

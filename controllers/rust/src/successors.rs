@@ -3,57 +3,23 @@
 //! Without sharding, the child's event triggers the name. But the child has the slot of the predecessor's uid. So the
 //! member that sees the event asks the server who has the name now, and has that object's member woken through the Lease.
 
-use std::any::TypeId;
 use std::collections::HashSet;
 use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
 use kube::api::ListParams;
-use kube::core::{ClusterResourceScope, ObjectList, PartialObjectMeta, Request};
+use kube::core::{ObjectList, PartialObjectMeta, Request};
 use kube::{Api, Resource};
 use kube_runtime::reflector::{ObjectRef, Store};
 use kube_runtime::watcher;
-use parking_lot::Mutex;
 
 use crate::ownership::Ownership;
 use crate::slots::Slots;
+use crate::suspects::{Batch, Name, Suspects};
 use crate::wake::Wake;
 
-/// The names that wait for a request, at about 100 bytes each. With more, all recent objects are woken instead.
-const MAX_NAMES: usize = 50_000;
 /// This allows 200 requests a second at a round trip of 80 ms.
 const MAX_REQUESTS: usize = 16;
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Name {
-    pub(crate) namespace: Option<String>,
-    pub(crate) name: String,
-}
-
-/// The names of a primary kind that were deleted, or whose children go, since they were last looked at.
-#[derive(Debug)]
-pub(crate) struct Suspects {
-    is_namespaced: bool,
-    names: Mutex<HashSet<Name>>,
-}
-
-impl Suspects {
-    pub(crate) fn new<K: Resource + 'static>() -> Self {
-        let is_namespaced = TypeId::of::<K::Scope>() != TypeId::of::<ClusterResourceScope>();
-        Self { is_namespaced, names: Mutex::default() }
-    }
-
-    pub(crate) fn add(&self, mut name: Name, ownership: &Ownership) {
-        name.namespace.take_if(|_| !self.is_namespaced);
-        let mut names = self.names.lock();
-        if names.len() < MAX_NAMES {
-            names.insert(name);
-        } else {
-            drop(names);
-            ownership.change_unsent_wake(|unsent| unsent.add(&Wake::of_recent(Slots::ALL)));
-        }
-    }
-}
 
 /// Looks for the successors of one primary kind.
 pub(crate) struct Successors<K: Resource<DynamicType = ()> + Clone + 'static> {
@@ -70,12 +36,15 @@ impl<K: Resource<DynamicType = ()> + Clone + Send + Sync + 'static> Successors<K
         loop {
             // The pause lets the deletions of an object and of its children share one request.
             tokio::time::sleep(times.poll).await;
-            let names = std::mem::take(&mut *self.suspects.names.lock());
+            let Batch { names, has_overflown } = self.suspects.take();
+            if has_overflown {
+                self.ownership.change_unsent_wake(|unsent| unsent.add(&Wake::of_recent(Slots::ALL)));
+            }
             let count = names.len();
             let unchecked = self.check_all(names).await;
             let has_failed = count > 0 && unchecked.len() == count;
             for name in unchecked {
-                self.suspects.add(name, &self.ownership);
+                self.suspects.add(name);
             }
             if has_failed {
                 tokio::time::sleep(times.renew).await;
