@@ -49,6 +49,11 @@ fn reviews_since(world: &World, mark: usize) -> Vec<String> {
     lines.filter_map(|line| Some(line.uri.rsplit_once('/')?.1.to_owned())).collect()
 }
 
+/// Leaves the access reviews out, since one in 100 local decisions is cross-checked.
+fn authentications_since(world: &World, mark: usize) -> usize {
+    reviews_since(world, mark).iter().filter(|review| *review == "selfsubjectreviews").count()
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_token_is_authenticated_once_before_its_next_response() {
     // The reader of the RBAC objects is connected to one of the two.
@@ -58,17 +63,17 @@ async fn a_token_is_authenticated_once_before_its_next_response() {
         let [valid, old] = tokens.each_ref().map(|token| world.client.with_token(token));
         poll(&valid, 30).await;
         poll(&old, 6).await;
-        world.sim.with_users(|users| users.revoke(&tokens[1]));
+        let mark = world.mark();
         poll(&old, 6).await;
+        assert_eq!(authentications_since(&world, mark), 0, "{instances:?}");
+        // No read follows before the reconnection, since a cross-check of it would notice the revocation.
+        world.sim.with_users(|users| users.revoke(&tokens[1]));
         let mark = world.mark();
         reconnect(&world, instances).await;
         assert_eq!(reviews_since(&world, mark), [""; 0], "{instances:?}");
         assert_eq!(old.get(LIST).await.code, 401, "{instances:?}");
         poll(&valid, 10).await;
-        let mut reviews = reviews_since(&world, mark);
-        // One in 100 local decisions is cross-checked.
-        reviews.retain(|review| review == "selfsubjectreviews");
-        assert_eq!(reviews.len(), 1, "{instances:?}");
+        assert_eq!(authentications_since(&world, mark), 1, "{instances:?}");
     }
 }
 
