@@ -11,7 +11,8 @@
 //  4. No reconcile finds its object or a child missing because the slot moved.
 //
 // A controller gets these promises if it builds the informers of its sharded kinds with [Member.NewInformer], enqueues
-// objects in [Member.OnOpen], and reconciles only what [Member.AdmitContext] admits.
+// objects in [Member.OnOpen], and reconciles only what [Member.AdmitContext] admits. [Member.Wake] reaches an object that
+// was created again in another member's slot.
 //
 // A member that cannot renew its membership cancels its reconciles and joins again. It exits the process only if a
 // reconcile does not end in time.
