@@ -2,7 +2,7 @@
 # Fails if a Linux binary, of any architecture, needs a newer glibc than a release may: release/glibc.sh BINARY
 set -euo pipefail
 export LC_ALL=C
-# That of RHEL 9. Ubuntu 22.04 has 2.35, and Debian 12 has 2.36.
+# The glibc version of RHEL 9. Ubuntu 22.04 has 2.35, and Debian 12 has 2.36.
 floor=2.34
 binary=${1:?usage: release/glibc.sh BINARY}
 

@@ -77,7 +77,7 @@ func (w *Wake) take(members int) Wake {
 	return taken
 }
 
-// within drops what concerns no object of the slots.
+// within keeps only the objects of these slots.
 func (w Wake) within(slots Slots) Wake {
 	kept := Wake{recent: w.recent.intersect(slots)}
 	for hash := range w.hashes {
@@ -113,7 +113,7 @@ func (b beat) String() string {
 	return fmt.Sprintf("%d %d %s %s", b.count, b.wakes, cmp.Or(b.wake.recent.String(), none), cmp.Or(strings.Join(hashes, ","), none))
 }
 
-// parseBeat ignores what it cannot read, since any change of the text is a sign of life.
+// parseBeat ignores malformed fields, since any change of the text is a sign of life.
 func parseBeat(text string) (b beat) {
 	var fields [4]string
 	copy(fields[:], strings.Fields(text))
@@ -130,7 +130,7 @@ func parseBeat(text string) (b beat) {
 	return b
 }
 
-// wakeBetween returns what a member has asked for since its last heartbeat that was read.
+// wakeBetween returns the wake that a member has sent between two heartbeats that were read.
 func wakeBetween(last, current string) Wake {
 	if last == current {
 		return Wake{}
@@ -188,7 +188,7 @@ func (l *loop) beatEnded(b beat, err error) {
 	}
 }
 
-// wakeAfterOpening makes up for the children's events that nobody has seen in the opened slots. The caller holds the lock.
+// wakeAfterOpening makes up for the children's events that reached no member while the opened slots moved. The caller holds the lock.
 func (m *Member) wakeAfterOpening(opened Slots) {
 	for cache := range m.caches {
 		if !cache.isPrimary && opened.Len() > 0 {

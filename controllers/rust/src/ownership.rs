@@ -123,7 +123,7 @@ impl Inner {
         for cache in &mut self.caches {
             cache.opened = cache.opened.union(opened);
         }
-        // Nobody has seen the events of children while these slots moved.
+        // The events of children reached no member while these slots moved.
         if self.has_children() && !opened.is_empty() {
             self.unsent_wake.add(&Wake::of_recent(Slots::ALL.minus(opened)));
         }

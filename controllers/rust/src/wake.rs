@@ -14,7 +14,7 @@ use crate::slots::{Slots, hash_of, slot_of_hash};
 /// The age up to which objects are woken when a wake may have been lost. It outlasts the grace period of most pods.
 /// Without a bound, each step of a rolling update would reconcile every object of the group.
 const RECENT_SECONDS: i64 = 600;
-/// Shared among the heartbeats of a group's members. It takes 54 kB of the Lease, and allows 640 wakes a second.
+/// The objects that all heartbeats of a group may name at once: 54 kB of the Lease, or 640 wakes a second.
 const MAX_WOKEN: usize = 3200;
 /// The objects that may wait for a heartbeat. With more, all recent objects are woken instead.
 const MAX_UNSENT: usize = 50_000;
@@ -44,7 +44,7 @@ impl Wake {
         Self { recent, ..Self::default() }
     }
 
-    /// What a member has asked for since its last heartbeat that was read.
+    /// Returns the wake that a member has sent between two heartbeats that were read.
     pub(crate) fn between(last: &str, current: &str) -> Self {
         if last == current {
             return Self::default();
@@ -85,7 +85,7 @@ impl Wake {
         Self { hashes, recent: std::mem::take(&mut self.recent) }
     }
 
-    /// Drops what concerns no object of the slots.
+    /// Keeps only the objects of these slots.
     pub(crate) fn retain(&mut self, slots: Slots) {
         self.recent = self.recent.intersect(slots);
         self.hashes.retain(|&hash| slots.has(slot_of_hash(hash)));
@@ -103,7 +103,7 @@ pub(crate) struct Beat {
 }
 
 impl Beat {
-    /// Ignores what it cannot read, since any change of the text is a sign of life.
+    /// Ignores malformed fields, since any change of the text is a sign of life.
     pub(crate) fn parse(text: &str) -> Self {
         let mut fields = text.split_whitespace();
         let [count, wakes, recent, hashes] = std::array::from_fn(|_| fields.next().unwrap_or_default());
