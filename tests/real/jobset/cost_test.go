@@ -16,6 +16,7 @@ import (
 
 	"weir.dev/tests/real/internal/cluster"
 	"weir.dev/tests/real/internal/modes"
+	"weir.dev/tests/real/internal/replicas"
 )
 
 const (
@@ -232,19 +233,10 @@ func printCosts(count int, columns []column) {
 		}
 		for _, c := range columns {
 			leader := c.costs[unsharded]
-			row = append(row, formatFigures(c.costs[v].heap, leader.heap[0]), formatFigures(c.costs[v].received, leader.received[0]))
+			row = append(row, replicas.Megabytes(c.costs[v].heap, leader.heap[0]), replicas.Megabytes(c.costs[v].received, leader.received[0]))
 		}
 		printRow(append(row, goals[v]))
 	}
 }
 
 func printRow(cells []string) { fmt.Printf("| %s |\n", strings.Join(cells, " | ")) }
-
-// formatFigures gives the range of the replicas' figures.
-func formatFigures(figures []float64, leader float64) string {
-	low, high := slices.Min(figures), slices.Max(figures)
-	if len(figures) == 1 {
-		return fmt.Sprintf("%.1f", low/1e6)
-	}
-	return fmt.Sprintf("%.1f to %.1f (%.2f to %.2f)", low/1e6, high/1e6, low/leader, high/leader)
-}

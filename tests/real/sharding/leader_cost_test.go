@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -19,6 +18,7 @@ import (
 
 	"weir.dev/tests/real/internal/client"
 	"weir.dev/tests/real/internal/cluster"
+	"weir.dev/tests/real/internal/replicas"
 	"weir.dev/tests/real/internal/wait"
 )
 
@@ -66,20 +66,12 @@ func BenchmarkLeaderCost(b *testing.B) {
 				leaders[server] = figures
 			}
 			for i, values := range figures {
-				cells = append(cells, formatRange(values, leaders[server][i][0]))
+				cells = append(cells, replicas.Megabytes(values, leaders[server][i][0]))
 			}
 		}
 		table = append(table, "| "+strings.Join(cells, " | ")+" |")
 	}
 	fmt.Println(strings.Join(table, "\n"))
-}
-
-func formatRange(values []float64, leader float64) string {
-	low, high := slices.Min(values), slices.Max(values)
-	if len(values) == 1 {
-		return fmt.Sprintf("%.1f", low/1e6)
-	}
-	return fmt.Sprintf("%.1f to %.1f (%.2f to %.2f)", low/1e6, high/1e6, low/leader, high/leader)
 }
 
 // randomText does not shrink to nothing in a compressed response.
