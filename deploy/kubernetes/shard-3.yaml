@@ -91,7 +91,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: weir
-          image: "weir:0.7.0"
+          image: "weir:0.8.0"
           imagePullPolicy: IfNotPresent
           args:
             - shard

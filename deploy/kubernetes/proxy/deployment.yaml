@@ -85,7 +85,7 @@ spec:
         # A sidecar: the kubelet starts it before weir, and stops it after weir's last event.
         - name: audit
           restartPolicy: Always
-          image: "weir:0.7.0"
+          image: "weir:0.8.0"
           imagePullPolicy: IfNotPresent
           args: [audit-pipe, /dev/shm/weir/audit]
           # weir starts after this hook, so it finds the pipe.
@@ -107,7 +107,7 @@ spec:
               drop: ["ALL"]
       containers:
         - name: weir
-          image: "weir:0.7.0"
+          image: "weir:0.8.0"
           imagePullPolicy: IfNotPresent
           args:
             - proxy
