@@ -9,7 +9,7 @@ target=$(realpath -m "${CARGO_TARGET_DIR:-$root/target}")
 host=$(rustc -vV | sed -n 's/^host: //p')
 # Cargo never looks for changes in its own checkouts, so it would take any earlier build of weir for this commit's.
 # Later it would take this build for the working tree's.
-forget_build() { rm -rf "$target"{,/"$host"}/release/.fingerprint/weir-*; }
+forget_build() { "$root/tests/forget-build.sh" "$target"{,/"$host"}/release; }
 trap 'rm -rf "$work"; forget_build' EXIT
 forget_build
 
@@ -43,7 +43,8 @@ strip -o "$package/weir" "$work/bin/weir"
 "$package/weir" completion bash > "$package/completions/weir.bash"
 "$package/weir" completion zsh > "$package/completions/_weir"
 "$package/weir" completion fish > "$package/completions/weir.fish"
-cp LICENSE README.md "$package"
+cp LICENSE "$package"
+cp release/archive-readme.txt "$package/README.txt"
 mv "$work/licenses" "$work/manual" "$package"
 
 mkdir -p "$out"

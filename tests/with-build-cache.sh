@@ -8,7 +8,7 @@ export CARGO_TARGET_DIR
 mkdir -p "$CARGO_TARGET_DIR"
 # Cargo compares modification times, so it would take another checkout's newer build for this checkout's.
 if [ "$(cat "$CARGO_TARGET_DIR/checkout" 2> /dev/null || echo "$here")" != "$here" ]; then
-  rm -rf "$CARGO_TARGET_DIR"/{,*/}{debug,real}/.fingerprint/weir-*
+  "$here/forget-build.sh" "$CARGO_TARGET_DIR"/{,*/}{debug,real}
 fi
 echo "$here" > "$CARGO_TARGET_DIR/checkout"
 exec "$@"

@@ -38,7 +38,7 @@ func TestReleaseRunsOutsideTheCheckout(t *testing.T) {
 	unpacked := filepath.Join(h.dir, strings.TrimSuffix(archive, ".tar.gz"))
 	h.assertFiles(unpacked, licenseFiles...)
 	h.assertFiles(unpacked, "completions/weir.bash", "completions/_weir", "completions/weir.fish")
-	h.assertFiles(unpacked, "manual/index.html", "manual/docs/guides/runbook.html", "manual/searchindex*.js")
+	h.assertFiles(unpacked, "README.txt", "manual/index.html", "manual/docs/guides/runbook.html", "manual/searchindex*.js")
 	h.weir = filepath.Join(unpacked, "weir")
 	assertStripped(t, h.weir)
 	wanted := "weir " + version + " (" + commit + ")"
