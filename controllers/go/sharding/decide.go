@@ -14,13 +14,14 @@ import (
 
 // times must be equal in all members of a group.
 type times struct {
-	poll, timeout, renew, settle, cancel, deadline, expiry, joinWait, syncLimit, sweep time.Duration
+	poll, timeout, renew, settle, cancel, deadline, expiry, joinWait, syncLimit, sweep, fullSweep time.Duration
 }
 
 func scaledTimes(scale float64) times {
 	seconds := func(n float64) time.Duration { return time.Duration(n * scale * float64(time.Second)) }
 	return times{
-		poll: seconds(1), timeout: seconds(4), renew: seconds(5), settle: seconds(10), joinWait: seconds(60), sweep: seconds(30),
+		poll: seconds(1), timeout: seconds(4), renew: seconds(5), settle: seconds(10), joinWait: seconds(60),
+		sweep: seconds(30), fullSweep: seconds(600),
 		cancel: seconds(12), deadline: seconds(15), expiry: seconds(election.Expiry.Seconds()), syncLimit: seconds(120),
 	}
 }

@@ -36,9 +36,7 @@ type Member struct {
 	table   members // as last read
 	// unsentWake goes out with the next heartbeat.
 	unsentWake Wake
-	// unswept has the slots whose recent objects are woken at nextSweep.
-	unswept   Slots
-	nextSweep time.Duration
+	sweeps     sweeps
 	// isReady outlasts a membership that the member has lost.
 	isReady bool
 	// hasEnded is set when Run returns.

@@ -37,7 +37,7 @@ type vectors struct {
 	BadTables []struct{ Table, Error string }
 	Wakes     []struct {
 		Name, Last, Current string
-		Recent              Slots
+		Suspect             Slots
 		Hashes              []uint64
 	}
 	Beats     []string
@@ -107,8 +107,8 @@ func TestVectorsOfWakes(t *testing.T) {
 		}
 	}
 	for _, c := range v.Wakes {
-		if got := wakeBetween(c.Last, c.Current); got.recent != c.Recent || !slices.Equal(slices.Sorted(maps.Keys(got.hashes)), c.Hashes) {
-			t.Errorf("%s: got %v and %v", c.Name, got.recent, got.hashes)
+		if got := wakeBetween(c.Last, c.Current); got.suspect != c.Suspect || !slices.Equal(slices.Sorted(maps.Keys(got.hashes)), c.Hashes) {
+			t.Errorf("%s: got %v and %v", c.Name, got.suspect, got.hashes)
 		}
 	}
 }

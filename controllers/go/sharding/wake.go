@@ -19,12 +19,12 @@ import (
 )
 
 const (
-	// recentAge is the age up to which objects are woken when a wake may have been lost. It outlasts the grace period of most
-	// pods. Without a bound, each step of a rolling update would reconcile every object of the group.
+	// recentAge is the age up to which objects are swept at once when a wake may have been lost. It outlasts the grace period of
+	// most pods. Older objects are swept later, or each step of a rolling update would reconcile every object of the group.
 	recentAge = 10 * time.Minute
 	// maxWoken is shared among the heartbeats of a group's members. It takes 54 kB of the Lease, and allows 640 wakes a second.
 	maxWoken = 3200
-	// maxUnsent objects may wait for a heartbeat. With more, all recent objects are woken instead.
+	// maxUnsent objects may wait for a heartbeat. With more, all slots are swept instead.
 	maxUnsent = 50_000
 )
 
@@ -32,22 +32,23 @@ const (
 type Wake struct {
 	// hashes has the hash of each woken object's uid.
 	hashes map[uint64]bool
-	// recent has the slots whose recent objects may have missed a wake.
-	recent Slots
+	// suspect has the slots whose objects may have missed a wake.
+	suspect Slots
+	// includesOld is never sent. The receiver decides when it sweeps the objects that are not recent.
+	includesOld bool
 }
 
 // Has reports whether a child of the object's predecessor has changed or gone.
 func (w Wake) Has(primary metav1.Object) bool { return w.hashes[hashOf(primary.GetUID())] }
 
-// MayHave reports whether that may have happened unseen, as while the child's slot moved. It is true only for objects that are
-// up to ten minutes old, most of which have no predecessor.
+// MayHave reports whether that may have happened unseen, as while the child's slot moved. Most such objects have no predecessor.
 func (w Wake) MayHave(primary metav1.Object) bool {
 	created := primary.GetCreationTimestamp()
 	// A transform may have removed the time.
-	return w.recent.Has(SlotOf(primary.GetUID())) && (created.IsZero() || time.Since(created.Time) < recentAge)
+	return w.suspect.Has(SlotOf(primary.GetUID())) && (w.includesOld || created.IsZero() || time.Since(created.Time) < recentAge)
 }
 
-func (w Wake) isEmpty() bool { return len(w.hashes) == 0 && w.recent.Len() == 0 }
+func (w Wake) isEmpty() bool { return len(w.hashes) == 0 && w.suspect.Len() == 0 }
 
 func (w *Wake) addHash(hash uint64) {
 	if w.hashes == nil {
@@ -57,7 +58,7 @@ func (w *Wake) addHash(hash uint64) {
 }
 
 func (w *Wake) add(other Wake) {
-	w.recent = w.recent.union(other.recent)
+	w.suspect = w.suspect.union(other.suspect)
 	for hash := range other.hashes {
 		w.addHash(hash)
 	}
@@ -65,8 +66,8 @@ func (w *Wake) add(other Wake) {
 
 // take removes and returns as much as the heartbeat of one of the members has room for.
 func (w *Wake) take(members int) Wake {
-	taken := Wake{recent: w.recent}
-	w.recent = Slots{}
+	taken := Wake{suspect: w.suspect}
+	w.suspect = Slots{}
 	for hash := range w.hashes {
 		if len(taken.hashes) > (maxWoken-1)/max(members, 1) {
 			break
@@ -79,7 +80,7 @@ func (w *Wake) take(members int) Wake {
 
 // within keeps only the objects of these slots.
 func (w Wake) within(slots Slots) Wake {
-	kept := Wake{recent: w.recent.intersect(slots)}
+	kept := Wake{suspect: w.suspect.intersect(slots), includesOld: w.includesOld}
 	for hash := range w.hashes {
 		if slots.Has(slotOfHash(hash)) {
 			kept.addHash(hash)
@@ -110,7 +111,7 @@ func (b beat) String() string {
 	for _, hash := range slices.Sorted(maps.Keys(b.wake.hashes)) {
 		hashes = append(hashes, strconv.FormatUint(hash, 16))
 	}
-	return fmt.Sprintf("%d %d %s %s", b.count, b.wakes, cmp.Or(b.wake.recent.String(), none), cmp.Or(strings.Join(hashes, ","), none))
+	return fmt.Sprintf("%d %d %s %s", b.count, b.wakes, cmp.Or(b.wake.suspect.String(), none), cmp.Or(strings.Join(hashes, ","), none))
 }
 
 // parseBeat ignores malformed fields, since any change of the text is a sign of life.
@@ -119,8 +120,8 @@ func parseBeat(text string) (b beat) {
 	copy(fields[:], strings.Fields(text))
 	b.count, _ = strconv.ParseUint(fields[0], 10, 64)
 	b.wakes, _ = strconv.ParseUint(fields[1], 10, 64)
-	if b.wake.recent.UnmarshalText([]byte(fields[2])) != nil {
-		b.wake.recent = Slots{}
+	if b.wake.suspect.UnmarshalText([]byte(fields[2])) != nil {
+		b.wake.suspect = Slots{}
 	}
 	for digits := range strings.SplitSeq(fields[3], ",") {
 		if hash, err := strconv.ParseUint(digits, 16, 64); err == nil {
@@ -141,7 +142,7 @@ func wakeBetween(last, current string) Wake {
 		seen++
 	}
 	if b.wakes > seen {
-		b.wake.recent = allSlots
+		b.wake.suspect = allSlots
 	}
 	return b.wake
 }
@@ -154,7 +155,7 @@ func (m *Member) Wake(uid types.UID) {
 	if len(m.unsentWake.hashes) < maxUnsent {
 		m.unsentWake.addHash(hashOf(uid))
 	} else {
-		m.unsentWake.recent = allSlots
+		m.unsentWake.suspect = allSlots
 	}
 }
 
@@ -192,7 +193,7 @@ func (l *loop) beatEnded(b beat, err error) {
 func (m *Member) wakeAfterOpening(opened Slots) {
 	for cache := range m.caches {
 		if !cache.isPrimary && opened.Len() > 0 {
-			m.unsentWake.add(Wake{recent: allSlots.minus(opened)})
+			m.unsentWake.add(Wake{suspect: allSlots.minus(opened)})
 		}
 	}
 }
@@ -204,13 +205,7 @@ func (m *Member) receiveWakes(l *lease) {
 	for name := range l.Members {
 		all.add(wakeBetween(m.state.seen.heartbeats[name].value, l.annotations[heartbeatPrefix+name]))
 	}
-	// In a rolling update, one member after the other opens slots.
-	m.unswept = m.unswept.union(all.recent).intersect(m.open)
-	all.recent = Slots{}
-	if m.unswept.Len() > 0 && m.now() >= m.nextSweep {
-		all.recent, m.unswept = m.unswept, Slots{}
-		m.nextSweep = m.now() + m.state.times.sweep
-	}
+	all.suspect, all.includesOld = m.sweeps.next(all.suspect.intersect(m.open), m.now(), m.state.times)
 	// The objects of any other slot are enqueued when it opens.
 	all = all.within(m.open)
 	callbacks := slices.Clone(m.onWake)

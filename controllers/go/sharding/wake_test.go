@@ -66,11 +66,11 @@ func TestWakeArrivesOnceAlsoAfterAFailedPatch(t *testing.T) {
 	})
 }
 
-func TestRecentObjectsAreWokenWhenAnotherSlotHasMoved(t *testing.T) {
+func TestRecentObjectsAndThenAllAreSweptWhenAnotherSlotHasMoved(t *testing.T) {
 	inGroup(t, func(t *testing.T, g *testGroup) {
 		a, b := g.start("a", withOwnedKind), g.start("b", withOwnedKind)
 		g.start("c", withOwnedKind)
-		g.pass(90)
+		g.pass(700)
 		recent, old := countWakes(b, time.Minute), countWakes(b, time.Hour)
 		a.isCut.Store(true)
 		g.pass(12)
@@ -78,6 +78,9 @@ func TestRecentObjectsAreWokenWhenAnotherSlotHasMoved(t *testing.T) {
 		g.pass(50)
 		if late := recent.count.Load(); early != 0 || late == 0 || late > 2 || old.count.Load() != 0 {
 			t.Errorf("the recent object was woken %d times before the move and %d in all, the old one %d times", early, late, old.count.Load())
+		}
+		if g.pass(1300); old.count.Load() != 1 {
+			t.Errorf("the old object was woken %d times in the end", old.count.Load())
 		}
 	})
 }
@@ -108,7 +111,7 @@ func TestRecentObjectsAreWokenAtMostOnceInThirtySeconds(t *testing.T) {
 		recent := countWakes(a, time.Minute)
 		for range 25 {
 			a.mu.Lock()
-			a.unsentWake.recent = allSlots
+			a.unsentWake.suspect = allSlots
 			a.mu.Unlock()
 			g.pass(1)
 		}

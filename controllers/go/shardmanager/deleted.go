@@ -179,9 +179,9 @@ func (h tombstoneHandler) OnDelete(item any) {
 	last := objectOf(item)
 	if last != nil && h.isPrimary() {
 		h.cache.group.bury(h.kind, client.ObjectKeyFromObject(last), last.GetUID())
-		h.cache.makeUpForLostChild(h.kind, last)
+		h.cache.noteDeletedObject(h.kind, last)
 	} else if last != nil && h.kind != nil {
-		h.cache.group.noteLostChild(last)
+		h.cache.noteDeletedChild(last)
 	}
 	h.noteChild(last)
 	h.next.OnDelete(item)

@@ -21,7 +21,6 @@ import (
 
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
-	utilcache "k8s.io/apimachinery/pkg/util/cache"
 	"k8s.io/client-go/rest"
 	toolscache "k8s.io/client-go/tools/cache"
 	"k8s.io/klog/v2"
@@ -95,8 +94,7 @@ type kind struct {
 	isReferenced atomic.Bool
 	tombstones   *tombstones
 	elsewhere    *elsewhere
-	// lostChildren has the uids of cached objects that have lost a child within maxLag.
-	lostChildren *utilcache.Expiring
+	overtaking   overtaking
 }
 
 // Option configures [New].
@@ -230,7 +228,7 @@ func (g *Group) resolveKinds(scheme *runtime.Scheme) error {
 		}
 		k := &kind{
 			key: d.key, gvk: gvk, hasOnlyChildren: d.hasOnlyChildren,
-			tombstones: newTombstones(clock.RealClock{}), elsewhere: newElsewhere(clock.RealClock{}), lostChildren: utilcache.NewExpiring(),
+			tombstones: newTombstones(clock.RealClock{}), elsewhere: newElsewhere(clock.RealClock{}), overtaking: newOvertaking(),
 		}
 		if known := kinds[gvk.GroupKind()]; known != nil {
 			if known.key != d.key {

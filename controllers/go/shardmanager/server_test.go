@@ -63,8 +63,9 @@ type rig struct {
 	stop    context.CancelFunc
 	result  chan error
 	// isOverloaded gives a forbidden request 503 in place of 403.
-	isOverloaded  atomic.Bool
-	pausesWatches atomic.Bool
+	isOverloaded   atomic.Bool
+	pausesWatches  atomic.Bool
+	pausesMetadata atomic.Bool
 
 	mu        sync.Mutex
 	lease     coordinationv1.Lease
@@ -242,7 +243,8 @@ func (r *rig) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 	case query.Has("watch"):
 		revision, _ = strconv.Atoi(query.Get("resourceVersion"))
 		wait.UntilWithContext(request.Context(), func(context.Context) {
-			if r.pausesWatches.Load() {
+			isMetadata := strings.Contains(request.Header.Get("Accept"), "PartialObjectMetadata")
+			if r.pausesWatches.Load() || isMetadata && r.pausesMetadata.Load() {
 				return
 			}
 			objects, revision = r.since(kind, revision)

@@ -13,6 +13,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	utilcache "k8s.io/apimachinery/pkg/util/cache"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/reconcile"
 
@@ -29,31 +30,52 @@ func (g *Group) wakeSuccessor(uid types.UID) {
 	}
 }
 
-// noteLostChild remembers that a child has gone while its owner seemed alive. The child's event may have overtaken the owner's
-// deletion, and its request then finds the predecessor in the cache.
-func (g *Group) noteLostChild(child metav1.Object) {
-	k, key, uid := g.controllerOf(child)
-	if k != nil && slices.ContainsFunc(g.cached(k, key), func(o metav1.Object) bool { return o.GetUID() == uid && o.GetDeletionTimestamp() == nil }) {
-		k.lostChildren.Set(uid, nil, maxLag)
+// overtaking pairs the deletion of an object with that of a child, if the child's request has found the object still cached. The
+// watch of the children may be ahead of the object's, or of that of a second informer. The controller's predicates may drop the
+// object's own delete event.
+type overtaking struct {
+	// lostChild and deleted have the uids for which that event has come within maxLag.
+	lostChild, deleted *utilcache.Expiring
+}
+
+func newOvertaking() overtaking { return overtaking{utilcache.NewExpiring(), utilcache.NewExpiring()} }
+
+// pair records one of the two events, and reports whether the other has come.
+func pair(uid types.UID, own, other *utilcache.Expiring) bool {
+	own.Set(uid, nil, maxLag)
+	_, hasOther := other.Get(uid)
+	return hasOther
+}
+
+func (c *shardedCache) noteDeletedChild(child metav1.Object) {
+	k, key, uid := c.group.controllerOf(child)
+	seemsAlive := func(o metav1.Object) bool { return o.GetUID() == uid && o.GetDeletionTimestamp() == nil }
+	if k != nil && slices.ContainsFunc(c.group.cached(k, key), seemsAlive) && pair(uid, k.overtaking.lostChild, k.overtaking.deleted) {
+		go c.findSuccessor(k, key)
 	}
 }
 
-// makeUpForLostChild is called for a deleted object, whose delete event the controller's predicates may drop.
-func (c *shardedCache) makeUpForLostChild(k *kind, deleted client.Object) {
-	if _, hasLost := k.lostChildren.Get(deleted.GetUID()); !hasLost {
-		return
+func (c *shardedCache) noteDeletedObject(k *kind, deleted client.Object) {
+	if pair(deleted.GetUID(), k.overtaking.deleted, k.overtaking.lostChild) {
+		go c.findSuccessor(k, client.ObjectKeyFromObject(deleted))
 	}
-	go func() {
-		c.checks <- struct{}{}
-		defer func() { <-c.checks }()
-		ctx, cancel := context.WithTimeout(c.group.stopping, checkTimeout)
+}
+
+// findSuccessor retries until the server has answered or the member leaves.
+func (c *shardedCache) findSuccessor(k *kind, key client.ObjectKey) {
+	c.checks <- struct{}{}
+	defer func() { <-c.checks }()
+	_ = checkBackoff.DelayFunc().Until(c.group.stopping, true, true, func(ctx context.Context) (bool, error) {
+		ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 		defer cancel()
-		if live, err := c.liveUID(ctx, k, client.ObjectKeyFromObject(deleted)); live != "" {
+		live, err := c.liveUID(ctx, k, key)
+		if live != "" {
 			c.group.wakeSuccessor(live)
 		} else if err != nil && c.group.stopping.Err() == nil {
-			c.group.logger.Error(err, "cannot tell whether an object was created again")
+			c.group.logger.Info("cannot tell whether an object was created again; retrying", "err", err)
 		}
-	}()
+		return err == nil, nil
+	})
 }
 
 // wake enqueues a successor as its controller's Owns would. An object that only may have missed an event has to pass the
@@ -80,7 +102,7 @@ func (s *opened) wake(ctx context.Context, w sharding.Wake) error {
 			}
 		})
 		if err != nil {
-			return fmt.Errorf("sharding: cannot enqueue the recent %s: %w", s.name, err)
+			return fmt.Errorf("sharding: cannot enqueue the %s that may have missed an event: %w", s.name, err)
 		}
 	}
 	return nil

@@ -81,6 +81,26 @@ func TestSuccessorIsWokenIfTheChildsEventOvertakesThePredecessors(t *testing.T) 
 	r.awaitHeartbeat(successor)
 }
 
+func TestSuccessorIsWokenWhileASecondInformerHasThePredecessor(t *testing.T) {
+	r := twoPods(t, manager.Options{})
+	_, err := r.manager.GetCache().GetInformer(t.Context(), &metav1.PartialObjectMetadata{APIVersion: "v1", Kind: "Pod"})
+	r.must(err)
+	r.complete(r.pods().Owns(secret), r.recorder(""))
+	r.start()
+	r.awaitOpeningWake()
+	calls := len(r.recorded(""))
+	r.pausesMetadata.Store(true)
+	r.remove("Pod", "ours")
+	r.await("the predecessor's deletion", func() bool { return len(r.recorded("")) > calls })
+
+	r.forbid("get pods")
+	successor := r.putAged("ours", theirs, time.Hour)
+	r.remove("Secret", "ours")
+	r.await("a retry", func() bool { return r.countRequests("get pods") > 1 })
+	r.forbid("")
+	r.awaitHeartbeat(successor)
+}
+
 func TestOnlyARequestThatPassesThePredicatesWakesASuccessor(t *testing.T) {
 	r := twoPods(t, manager.Options{})
 	r.put("Secret", "excluded", theirs, r.put("Pod", "excluded", ours))

@@ -30,6 +30,7 @@ pub(crate) struct Times {
     /// From a claim to giving up on the caches.
     pub(crate) sync_limit: Duration,
     pub(crate) sweep: Duration,
+    pub(crate) full_sweep: Duration,
 }
 
 impl Times {
@@ -45,6 +46,7 @@ impl Times {
             expiry: seconds(20.0),
             sync_limit: seconds(120.0),
             sweep: seconds(30.0),
+            full_sweep: seconds(600.0),
         }
     }
 }

@@ -43,6 +43,7 @@ mod selector;
 mod slots;
 mod successors;
 mod suspects;
+mod sweeps;
 mod table;
 #[cfg(test)]
 mod tests;

@@ -12,6 +12,7 @@ use crate::decide::{Action, State, Times};
 use crate::error::Error;
 use crate::slots::{SLOT_COUNT, Slots};
 use crate::suspects::Suspects;
+use crate::sweeps::Sweeps;
 use crate::table::{Lease, Members, PLACEHOLDER, free_slots, new_name};
 use crate::wake::Wake;
 
@@ -98,9 +99,7 @@ struct Inner {
     table: Members,
     /// Goes out with the next heartbeat.
     unsent_wake: Wake,
-    /// The slots whose recent objects are woken at `next_sweep`.
-    unswept: Slots,
-    next_sweep: Duration,
+    sweeps: Sweeps,
     /// The reason for leaving, unless that is a shutdown.
     failure: Option<Error>,
     /// A gate was dropped, as it is when its controller ends or panics.
@@ -125,7 +124,7 @@ impl Inner {
         }
         // The events of children reached no member while these slots moved.
         if self.has_children() && !opened.is_empty() {
-            self.unsent_wake.add(&Wake::of_recent(Slots::ALL.minus(opened)));
+            self.unsent_wake.add(&Wake::of_suspect(Slots::ALL.minus(opened)));
         }
         opened
     }
@@ -213,8 +212,7 @@ impl Ownership {
             caches: Vec::new(),
             table: Members::new(),
             unsent_wake: Wake::default(),
-            unswept: Slots::default(),
-            next_sweep: Duration::ZERO,
+            sweeps: Sweeps::default(),
             failure: None,
             has_lost_gate: false,
             is_ready: false,
@@ -375,12 +373,8 @@ impl Ownership {
 
     fn receive_wakes(&self, inner: &mut Inner, lease: &Lease) {
         let mut wake = inner.state.seen.new_wakes(lease);
-        // In a rolling update, one member after the other opens slots.
-        inner.unswept = inner.unswept.union(std::mem::take(&mut wake.recent)).intersect(inner.open);
-        if !inner.unswept.is_empty() && self.now() >= inner.next_sweep {
-            wake.recent = std::mem::take(&mut inner.unswept);
-            inner.next_sweep = self.now() + self.times.sweep;
-        }
+        let suspect = std::mem::take(&mut wake.suspect).intersect(inner.open);
+        wake.add(&inner.sweeps.next(suspect, self.now(), &self.times));
         // The objects of any other slot are enqueued when it opens.
         wake.retain(inner.open);
         if inner.has_children() && !wake.is_empty() {

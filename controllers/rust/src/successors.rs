@@ -38,7 +38,7 @@ impl<K: Resource<DynamicType = ()> + Clone + Send + Sync + 'static> Successors<K
             tokio::time::sleep(times.poll).await;
             let Batch { names, has_overflown } = self.suspects.take();
             if has_overflown {
-                self.ownership.change_unsent_wake(|unsent| unsent.add(&Wake::of_recent(Slots::ALL)));
+                self.ownership.change_unsent_wake(|unsent| unsent.add(&Wake::of_suspect(Slots::ALL)));
             }
             let count = names.len();
             let unchecked = self.check_all(names).await;

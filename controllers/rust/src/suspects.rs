@@ -7,7 +7,7 @@ use kube::Resource;
 use kube::core::ClusterResourceScope;
 use parking_lot::Mutex;
 
-/// The names that wait for a request, at about 100 bytes each. With more, all recent objects are woken instead.
+/// The names that wait for a request, at about 100 bytes each. With more, all slots are swept instead.
 const MAX_NAMES: usize = 50_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -11,12 +11,12 @@ use kube::api::ObjectMeta;
 
 use crate::slots::{Slots, hash_of, slot_of_hash};
 
-/// The age up to which objects are woken when a wake may have been lost. It outlasts the grace period of most pods.
-/// Without a bound, each step of a rolling update would reconcile every object of the group.
+/// The age up to which objects are swept at once when a wake may have been lost. It outlasts the grace period of most
+/// pods. Older objects are swept later, or each step of a rolling update would reconcile every object of the group.
 const RECENT_SECONDS: i64 = 600;
 /// The objects that all heartbeats of a group may name at once: 54 kB of the Lease, or 640 wakes a second.
 const MAX_WOKEN: usize = 3200;
-/// The objects that may wait for a heartbeat. With more, all recent objects are woken instead.
+/// The objects that may wait for a heartbeat. With more, all slots are swept instead.
 const MAX_UNSENT: usize = 50_000;
 /// Stands for an empty field.
 const NONE: &str = "-";
@@ -26,8 +26,10 @@ const NONE: &str = "-";
 pub(crate) struct Wake {
     /// The hash of each woken object's uid.
     pub(crate) hashes: BTreeSet<u64>,
-    /// The slots whose recent objects may have missed a wake.
-    pub(crate) recent: Slots,
+    /// The slots whose objects may have missed a wake.
+    pub(crate) suspect: Slots,
+    /// This is never sent. The receiver decides when it sweeps the objects that are not recent.
+    pub(crate) includes_old: bool,
 }
 
 fn hash_of_object(object: &ObjectMeta) -> u64 {
@@ -40,8 +42,8 @@ fn is_recent(object: &ObjectMeta) -> bool {
 }
 
 impl Wake {
-    pub(crate) fn of_recent(recent: Slots) -> Self {
-        Self { recent, ..Self::default() }
+    pub(crate) fn of_suspect(suspect: Slots) -> Self {
+        Self { suspect, ..Self::default() }
     }
 
     /// Returns the wake that a member has sent between two heartbeats that were read.
@@ -51,30 +53,32 @@ impl Wake {
         }
         let Beat { wakes, mut wake, .. } = Beat::parse(current);
         if wakes.saturating_sub(Beat::parse(last).wakes) > u64::from(!wake.is_empty()) {
-            wake.recent = Slots::ALL;
+            wake.suspect = Slots::ALL;
         }
         wake
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.hashes.is_empty() && self.recent.is_empty()
+        self.hashes.is_empty() && self.suspect.is_empty()
     }
 
     pub(crate) fn has(&self, object: &ObjectMeta) -> bool {
         let hash = hash_of_object(object);
-        self.hashes.contains(&hash) || self.recent.has(slot_of_hash(hash)) && is_recent(object)
+        self.hashes.contains(&hash)
+            || self.suspect.has(slot_of_hash(hash)) && (self.includes_old || is_recent(object))
     }
 
     pub(crate) fn add_object(&mut self, object: &ObjectMeta) {
         if self.hashes.len() < MAX_UNSENT {
             self.hashes.insert(hash_of_object(object));
         } else {
-            self.recent = Slots::ALL;
+            self.suspect = Slots::ALL;
         }
     }
 
     pub(crate) fn add(&mut self, other: &Self) {
-        self.recent = self.recent.union(other.recent);
+        self.suspect = self.suspect.union(other.suspect);
+        self.includes_old |= other.includes_old;
         self.hashes.extend(&other.hashes);
     }
 
@@ -82,12 +86,12 @@ impl Wake {
     pub(crate) fn take(&mut self, members: usize) -> Self {
         let room = MAX_WOKEN.div_ceil(members.max(1));
         let hashes = std::iter::from_fn(|| self.hashes.pop_first()).take(room).collect();
-        Self { hashes, recent: std::mem::take(&mut self.recent) }
+        Self { hashes, suspect: std::mem::take(&mut self.suspect), includes_old: false }
     }
 
     /// Keeps only the objects of these slots.
     pub(crate) fn retain(&mut self, slots: Slots) {
-        self.recent = self.recent.intersect(slots);
+        self.suspect = self.suspect.intersect(slots);
         self.hashes.retain(|&hash| slots.has(slot_of_hash(hash)));
     }
 }
@@ -106,10 +110,11 @@ impl Beat {
     /// Ignores malformed fields, since any change of the text is a sign of life.
     pub(crate) fn parse(text: &str) -> Self {
         let mut fields = text.split_whitespace();
-        let [count, wakes, recent, hashes] = std::array::from_fn(|_| fields.next().unwrap_or_default());
+        let [count, wakes, suspect, hashes] = std::array::from_fn(|_| fields.next().unwrap_or_default());
         let wake = Wake {
             hashes: hashes.split(',').filter_map(|digits| u64::from_str_radix(digits, 16).ok()).collect(),
-            recent: Slots::try_from(recent.to_owned()).unwrap_or_default(),
+            suspect: Slots::try_from(suspect.to_owned()).unwrap_or_default(),
+            includes_old: false,
         };
         Self { count: count.parse().unwrap_or_default(), wakes: wakes.parse().unwrap_or_default(), wake }
     }
@@ -123,7 +128,7 @@ impl fmt::Display for Beat {
         }
         if !self.wake.is_empty() {
             let hashes: Vec<_> = self.wake.hashes.iter().map(|hash| format!("{hash:x}")).collect();
-            for field in [self.wake.recent.to_string(), hashes.join(",")] {
+            for field in [self.wake.suspect.to_string(), hashes.join(",")] {
                 write!(f, " {}", if field.is_empty() { NONE } else { &field })?;
             }
         }

@@ -106,13 +106,17 @@ async fn the_child_of_a_cached_owner_costs_no_request() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn recent_objects_are_woken_when_another_slot_has_moved() {
+async fn recent_objects_and_then_all_are_swept_when_another_slot_has_moved() {
     for (created, expected) in [(LONG_AGO, 0), ("2200-01-01T00:00:00Z", 1)] {
         let server = with_maps(vec![map_created_at(created, 1)]);
         let [mut low, high] = two_members(&server).await;
+        pass(700).await;
+        taken(&mut low.changed_maps);
         drop(high);
         pass(60).await;
         assert_eq!([low.member.status().open, taken(&mut low.changed_maps).len()], [256, expected]);
+        pass(1300).await;
+        assert_eq!(taken(&mut low.changed_maps), ["o@1"]);
     }
 }
 

@@ -98,10 +98,11 @@ fn wakes() {
         assert_eq!(text.as_str(), Some(Beat::parse(text.as_str().unwrap()).to_string().as_str()));
     }
     for case in section("wakes") {
-        let [last, current, recent] =
-            ["last", "current", "recent"].map(|field| case[field].as_str().unwrap_or_default());
+        let [last, current, suspect] =
+            ["last", "current", "suspect"].map(|field| case[field].as_str().unwrap_or_default());
         let hashes = case["hashes"].as_array().into_iter().flatten().map(|hash| hash.as_u64().unwrap());
-        let expected = Wake { hashes: hashes.collect(), recent: recent.to_owned().try_into().unwrap() };
+        let expected =
+            Wake { hashes: hashes.collect(), ..Wake::of_suspect(suspect.to_owned().try_into().unwrap()) };
         assert_eq!(Wake::between(last, current), expected, "{case}");
     }
 }
