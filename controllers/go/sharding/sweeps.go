@@ -12,22 +12,24 @@ type sweeps struct {
 	recent, old Slots
 	// recentAt and oldAt are the earliest times of those sweeps.
 	recentAt, oldAt time.Duration
+	// running has the rest of a sweep of all objects. It takes one slot at a time, so that new objects wait behind few others.
+	running Slots
 }
 
 // next adds the suspect slots, and returns the sweep that is due, if any.
 func (s *sweeps) next(suspect Slots, now time.Duration, t times) (due Slots, includesOld bool) {
-	if s.old.Len() == 0 {
+	if s.old.Len() == 0 || now >= s.oldAt {
+		s.running, s.old = s.running.union(s.old), Slots{}
 		s.oldAt = now + t.fullSweep
 	}
 	s.recent = s.recent.union(suspect)
 	s.old = s.old.union(suspect)
-	switch {
-	case s.old.Len() > 0 && now >= s.oldAt:
-		due, s.old, s.recent = s.old, Slots{}, Slots{}
-		return due, true
-	case s.recent.Len() > 0 && now >= s.recentAt:
+	if s.recent.Len() > 0 && now >= s.recentAt {
 		due, s.recent = s.recent, Slots{}
 		s.recentAt = now + t.sweep
+		return due, false
 	}
-	return due, false
+	due = s.running.lowest(1)
+	s.running = s.running.minus(due)
+	return due, true
 }

@@ -70,7 +70,7 @@ func TestRecentObjectsAndThenAllAreSweptWhenAnotherSlotHasMoved(t *testing.T) {
 	inGroup(t, func(t *testing.T, g *testGroup) {
 		a, b := g.start("a", withOwnedKind), g.start("b", withOwnedKind)
 		g.start("c", withOwnedKind)
-		g.pass(700)
+		g.pass(800)
 		recent, old := countWakes(b, time.Minute), countWakes(b, time.Hour)
 		a.isCut.Store(true)
 		g.pass(12)

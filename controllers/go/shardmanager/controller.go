@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	utilcache "k8s.io/apimachinery/pkg/util/cache"
 	toolscache "k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/util/workqueue"
 	"sigs.k8s.io/controller-runtime/pkg/client"
@@ -66,7 +67,7 @@ func (g *Group) Gate(primary client.Object, inner reconcile.Reconciler) reconcil
 }
 
 func (g *Group) gate(k *kind, inner reconcile.Reconciler) reconcile.Reconciler {
-	return &gate{group: g, kind: k, inner: inner}
+	return &gate{group: g, kind: k, inner: inner, requested: utilcache.NewExpiring(), deleted: utilcache.NewExpiring()}
 }
 
 type gate struct {
@@ -74,6 +75,8 @@ type gate struct {
 	kind    *kind
 	inner   reconcile.Reconciler
 	waiting waitingRequests
+	// requested and deleted have the uids of the objects that were admitted, and of those that were deleted, within maxLag.
+	requested, deleted *utilcache.Expiring
 }
 
 func (g *gate) Reconcile(ctx context.Context, request reconcile.Request) (reconcile.Result, error) {
@@ -89,6 +92,9 @@ func (g *gate) Reconcile(ctx context.Context, request reconcile.Request) (reconc
 	for _, object := range cached {
 		if ctx, done, ok := g.group.admit(ctx, g.kind, object); ok {
 			defer done()
+			if err := g.noteRequest(ctx, object); err != nil {
+				return reconcile.Result{}, err
+			}
 			return g.call(ctx, request)
 		}
 	}

@@ -160,6 +160,8 @@ type tombstoneHandler struct {
 	next  toolscache.ResourceEventHandler
 	cache *shardedCache
 	kind  *kind // nil for children whose kind is not declared
+	// afterDeletion is called once a primary object has its tombstone.
+	afterDeletion func(client.Object)
 }
 
 func (h tombstoneHandler) isPrimary() bool { return h.kind != nil && h.kind.key == sharding.Primary }
@@ -179,9 +181,7 @@ func (h tombstoneHandler) OnDelete(item any) {
 	last := objectOf(item)
 	if last != nil && h.isPrimary() {
 		h.cache.group.bury(h.kind, client.ObjectKeyFromObject(last), last.GetUID())
-		h.cache.noteDeletedObject(h.kind, last)
-	} else if last != nil && h.kind != nil {
-		h.cache.noteDeletedChild(last)
+		h.afterDeletion(last)
 	}
 	h.noteChild(last)
 	h.next.OnDelete(item)

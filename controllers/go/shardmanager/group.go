@@ -94,7 +94,6 @@ type kind struct {
 	isReferenced atomic.Bool
 	tombstones   *tombstones
 	elsewhere    *elsewhere
-	overtaking   overtaking
 }
 
 // Option configures [New].
@@ -228,7 +227,7 @@ func (g *Group) resolveKinds(scheme *runtime.Scheme) error {
 		}
 		k := &kind{
 			key: d.key, gvk: gvk, hasOnlyChildren: d.hasOnlyChildren,
-			tombstones: newTombstones(clock.RealClock{}), elsewhere: newElsewhere(clock.RealClock{}), overtaking: newOvertaking(),
+			tombstones: newTombstones(clock.RealClock{}), elsewhere: newElsewhere(clock.RealClock{}),
 		}
 		if known := kinds[gvk.GroupKind()]; known != nil {
 			if known.key != d.key {

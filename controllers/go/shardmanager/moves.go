@@ -29,8 +29,6 @@ const (
 	checkTimeout = 30 * time.Second
 )
 
-var checkBackoff = wait.Backoff{Duration: 250 * time.Millisecond, Factor: 2, Jitter: 1, Steps: math.MaxInt, Cap: 4 * time.Second}
-
 // withoutMoves drops the delete events of a slot that has moved.
 type withoutMoves struct {
 	toolscache.ResourceEventHandler
@@ -164,8 +162,9 @@ func (i routedInformer) awaitLookUp(key client.ObjectKey) (current client.Object
 	g := i.cache.group
 	i.cache.checks <- struct{}{}
 	defer func() { <-i.cache.checks }()
+	delay := wait.Backoff{Duration: 250 * time.Millisecond, Factor: 2, Jitter: 1, Steps: math.MaxInt, Cap: 4 * time.Second}.DelayFunc()
 	var firstDenial time.Time
-	err := checkBackoff.DelayFunc().Until(g.stopping, true, true, func(ctx context.Context) (bool, error) {
+	err := delay.Until(g.stopping, true, true, func(ctx context.Context) (bool, error) {
 		ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 		defer cancel()
 		var err error

@@ -13,7 +13,6 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	utilcache "k8s.io/apimachinery/pkg/util/cache"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/reconcile"
 
@@ -30,71 +29,59 @@ func (g *Group) wakeSuccessor(uid types.UID) {
 	}
 }
 
-// overtaking pairs the deletion of an object with that of a child, if the child's request has found the object still cached. The
-// watch of the children may be ahead of the object's, or of that of a second informer. The controller's predicates may drop the
-// object's own delete event.
-type overtaking struct {
-	// lostChild and deleted have the uids for which that event has come within maxLag.
-	lostChild, deleted *utilcache.Expiring
-}
+// A child's request wakes no successor if it finds the predecessor still cached. That happens when the watch of the children is
+// ahead of an informer of the primary kind. So a request is repeated if the deletion of its object is seen within maxLag.
 
-func newOvertaking() overtaking { return overtaking{utilcache.NewExpiring(), utilcache.NewExpiring()} }
-
-// pair records one of the two events, and reports whether the other has come.
-func pair(uid types.UID, own, other *utilcache.Expiring) bool {
-	own.Set(uid, nil, maxLag)
-	_, hasOther := other.Get(uid)
-	return hasOther
-}
-
-func (c *shardedCache) noteDeletedChild(child metav1.Object) {
-	k, key, uid := c.group.controllerOf(child)
-	seemsAlive := func(o metav1.Object) bool { return o.GetUID() == uid && o.GetDeletionTimestamp() == nil }
-	if k != nil && slices.ContainsFunc(c.group.cached(k, key), seemsAlive) && pair(uid, k.overtaking.lostChild, k.overtaking.deleted) {
-		go c.findSuccessor(k, key)
+// repeatAfterDeletion is for a deletion that is seen after the request. The predicates of For may drop its event.
+func (s *opened) repeatAfterDeletion(h controllerHandler, deleted client.Object) {
+	gate := s.gate.Load()
+	if gate == nil || !s.watchesOwnedKind() || h.kind != s.kind {
+		return
+	}
+	gate.deleted.Set(deleted.GetUID(), nil, maxLag)
+	if _, wasRequested := gate.requested.Get(deleted.GetUID()); wasRequested && h.hasPredicates() {
+		s.enqueue(reconcile.Request{NamespacedName: client.ObjectKeyFromObject(deleted)}, 0)
 	}
 }
 
-func (c *shardedCache) noteDeletedObject(k *kind, deleted client.Object) {
-	if pair(deleted.GetUID(), k.overtaking.deleted, k.overtaking.lostChild) {
-		go c.findSuccessor(k, client.ObjectKeyFromObject(deleted))
+// noteRequest finds the successor at once if the deletion has been seen already, and only a second informer still has the object.
+func (g *gate) noteRequest(ctx context.Context, cached metav1.Object) error {
+	g.requested.Set(cached.GetUID(), nil, maxLag)
+	if _, isDeleted := g.deleted.Get(cached.GetUID()); !isDeleted {
+		return nil
 	}
+	live, err := g.group.cache.liveUID(ctx, g.kind, client.ObjectKey{Namespace: cached.GetNamespace(), Name: cached.GetName()})
+	if live == cached.GetUID() {
+		// The object had only left the cache's selector.
+		g.deleted.Delete(live)
+	} else if live != "" {
+		g.group.wakeSuccessor(live)
+	}
+	return err
 }
 
-// findSuccessor retries until the server has answered or the member leaves.
-func (c *shardedCache) findSuccessor(k *kind, key client.ObjectKey) {
-	c.checks <- struct{}{}
-	defer func() { <-c.checks }()
-	_ = checkBackoff.DelayFunc().Until(c.group.stopping, true, true, func(ctx context.Context) (bool, error) {
-		ctx, cancel := context.WithTimeout(ctx, checkTimeout)
-		defer cancel()
-		live, err := c.liveUID(ctx, k, key)
-		if live != "" {
-			c.group.wakeSuccessor(live)
-		} else if err != nil && c.group.stopping.Err() == nil {
-			c.group.logger.Info("cannot tell whether an object was created again; retrying", "err", err)
-		}
-		return err == nil, nil
-	})
+func (s *opened) watchesOwnedKind() bool {
+	return slices.ContainsFunc(s.allHandlers(), func(h controllerHandler) bool { return h.kind != nil && h.kind.key == sharding.Owned })
 }
 
 // wake enqueues a successor as its controller's Owns would. An object that only may have missed an event has to pass the
 // predicates of For, as in a take-over.
 func (s *opened) wake(ctx context.Context, w sharding.Wake) error {
-	handlers := s.allHandlers()
-	if !slices.ContainsFunc(handlers, func(h controllerHandler) bool { return h.kind != nil && h.kind.key == sharding.Owned }) {
+	if !s.watchesOwnedKind() {
 		return nil
 	}
+	handlers := s.primaryHandlers()
 	objects := s.group.objects(s.kind)
 	for _, o := range objects {
-		if w.Has(o) {
+		// Without a watch of the kind, the controller has sources of its own, whose filters the library cannot see.
+		if w.Has(o) || len(handlers) == 0 && w.MayHave(o) {
 			s.enqueue(reconcile.Request{Namespace: o.GetNamespace(), Name: o.GetName()}, 0)
 		}
 	}
 	if !slices.ContainsFunc(objects, w.MayHave) {
 		return nil
 	}
-	for _, h := range slices.DeleteFunc(handlers, func(h controllerHandler) bool { return !s.isFor(h) }) {
+	for _, h := range handlers {
 		events := serialHandler{h.events, h.mu}
 		err := eachObject(ctx, h.informer.Informer, func(any) bool { return false }, func(item any) {
 			if o := objectOf(item); o != nil && w.MayHave(o) {
@@ -106,4 +93,11 @@ func (s *opened) wake(ctx context.Context, w sharding.Wake) error {
 		}
 	}
 	return nil
+}
+
+// primaryHandlers returns the handlers of For, or without one, all handlers of the primary kind.
+func (s *opened) primaryHandlers() []controllerHandler {
+	handlers := s.allHandlers()
+	hasFor := slices.ContainsFunc(handlers, s.isFor)
+	return slices.DeleteFunc(handlers, func(h controllerHandler) bool { return h.kind != s.kind || hasFor && !s.isFor(h) })
 }

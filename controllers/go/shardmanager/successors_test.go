@@ -112,9 +112,11 @@ func TestOnlyARequestThatPassesThePredicatesWakesASuccessor(t *testing.T) {
 	r.forbid("get pods")
 	successors := map[string]string{}
 	for _, name := range []string{"excluded", "ours"} {
+		r.remove("Secret", name)
+		r.pausesWatches.Store(true)
 		r.remove("Pod", name)
 		successors[name] = r.putAged(name, theirs, time.Hour)
-		r.remove("Secret", name)
+		r.pausesWatches.Store(false)
 	}
 	r.await("a retry", func() bool { return r.countRequests("get pods") > 1 })
 	r.forbid("")

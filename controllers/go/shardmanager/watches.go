@@ -97,7 +97,7 @@ func (i routedInformer) AddEventHandlerWithOptions(events toolscache.ResourceEve
 		if s != nil {
 			i.cache.group.need(i.form.gvk.GroupKind())
 			if s.staysInSlot(h, i.form) && s.isPlainOwns(h) {
-				events = ownObjects{tombstoneHandler{events, i.cache, nil}, s, h}
+				events = ownObjects{i.withTombstones(events), s, h}
 			}
 		}
 		return i.Informer.AddEventHandlerWithOptions(events, options)
@@ -106,9 +106,13 @@ func (i routedInformer) AddEventHandlerWithOptions(events toolscache.ResourceEve
 		if err := i.widenForHandler("a controller that is not sharded watches it"); err != nil {
 			return nil, err
 		}
-		return i.Informer.AddEventHandlerWithOptions(whole.ForAll(withoutMoves{tombstoneHandler{events, i.cache, i.kind}}), options)
+		return i.Informer.AddEventHandlerWithOptions(whole.ForAll(withoutMoves{i.withTombstones(events)}), options)
 	}
 	return i.addSharded(s, h, events, options)
+}
+
+func (i routedInformer) withTombstones(events toolscache.ResourceEventHandler) tombstoneHandler {
+	return tombstoneHandler{next: events, cache: i.cache, kind: i.kind, afterDeletion: func(client.Object) {}}
 }
 
 // widenForHandler waits for all objects. A controller starts its workers once its handlers have seen what was in the store.
@@ -192,8 +196,10 @@ func (i routedInformer) addSharded(s *opened, h controllerHandler, events toolsc
 			return nil, err
 		}
 	}
+	buried := i.withTombstones(events)
+	buried.afterDeletion = func(deleted client.Object) { s.repeatAfterDeletion(h, deleted) }
 	return i.Informer.AddEventHandlerWithOptions(whole.Handler{
-		ResourceEventHandler: s.forController(h, tombstoneHandler{events, i.cache, i.kind}),
+		ResourceEventHandler: s.forController(h, buried),
 		Wants:                func(item any) bool { return s.needsBeyondPart(h, item) },
 	}, options)
 }

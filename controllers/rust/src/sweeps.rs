@@ -18,24 +18,25 @@ pub(crate) struct Sweeps {
     /// The slots that wait for a sweep of all their objects, and its time.
     old: Slots,
     old_at: Duration,
+    /// The rest of a sweep of all objects. It takes one slot at a time, so that new objects wait behind few others.
+    running: Slots,
 }
 
 impl Sweeps {
     /// Adds the suspect slots, and returns the sweep that is due, if any.
     pub(crate) fn next(&mut self, suspect: Slots, now: Duration, times: &Times) -> Wake {
-        if self.old.is_empty() {
+        if self.old.is_empty() || now >= self.old_at {
+            self.running = self.running.union(take(&mut self.old));
             self.old_at = now + times.full_sweep;
         }
         self.recent = self.recent.union(suspect);
         self.old = self.old.union(suspect);
-        if !self.old.is_empty() && now >= self.old_at {
-            self.recent = Slots::default();
-            Wake { includes_old: true, ..Wake::of_suspect(take(&mut self.old)) }
-        } else if !self.recent.is_empty() && now >= self.recent_at {
+        if !self.recent.is_empty() && now >= self.recent_at {
             self.recent_at = now + times.sweep;
-            Wake::of_suspect(take(&mut self.recent))
-        } else {
-            Wake::default()
+            return Wake::of_suspect(take(&mut self.recent));
         }
+        let due = self.running.lowest(1);
+        self.running = self.running.minus(due);
+        Wake { includes_old: !due.is_empty(), ..Wake::of_suspect(due) }
     }
 }

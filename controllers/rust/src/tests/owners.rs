@@ -110,7 +110,7 @@ async fn recent_objects_and_then_all_are_swept_when_another_slot_has_moved() {
     for (created, expected) in [(LONG_AGO, 0), ("2200-01-01T00:00:00Z", 1)] {
         let server = with_maps(vec![map_created_at(created, 1)]);
         let [mut low, high] = two_members(&server).await;
-        pass(700).await;
+        pass(900).await;
         taken(&mut low.changed_maps);
         drop(high);
         pass(60).await;
