@@ -93,7 +93,7 @@ func TestImageFromTheDockerfile(t *testing.T) {
 
 var (
 	localCrate = regexp.MustCompile(`(?m)^weir-\S+ \S+ \((/[^)]+)\)`)
-	notBuilt   = regexp.MustCompile(`(^|/)(tests|benches|examples)(/|\.rs$)|\.(md|proto)$`)
+	notBuilt   = regexp.MustCompile(`(^|/)(tests|testdata|benches|examples)(/|\.rs$)|\.(md|proto)$`)
 	inclusion  = regexp.MustCompile(`include(?:_str|_bytes)?!\("([^"]+)"\)`)
 )
 
@@ -112,8 +112,9 @@ func (h *home) buildInputs(source string) (inputs []string) {
 			continue
 		}
 		inputs = append(inputs, name)
-		for _, included := range inclusion.FindAllSubmatch(readFile(h.t, filepath.Join(source, name)), -1) {
-			inputs = append(inputs, filepath.Join(filepath.Dir(name), string(included[1])))
+		compiled, _, _ := strings.Cut(string(readFile(h.t, filepath.Join(source, name))), "#[cfg(test)]\nmod tests {")
+		for _, included := range inclusion.FindAllStringSubmatch(compiled, -1) {
+			inputs = append(inputs, filepath.Join(filepath.Dir(name), included[1]))
 		}
 	}
 	if !slices.Contains(inputs, "cli/src/main.rs") {
