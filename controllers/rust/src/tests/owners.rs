@@ -69,6 +69,16 @@ async fn send(server: &Shared, kind: &str, child: Value) {
     pass(4).await;
 }
 
+/// Reads the triggers as a controller would, since a member leaves if they stay unread.
+async fn triggers_within(replica: &mut Replica, seconds: u32) -> usize {
+    let mut count = 0;
+    for _ in 0..seconds / 10 {
+        pass(10).await;
+        count += taken(&mut replica.changed_maps).len();
+    }
+    count
+}
+
 fn lookups(server: &Shared) -> usize {
     server.lock().reads.iter().filter(|uri| uri.contains("fieldSelector=metadata.name%3Do")).count()
 }
@@ -110,13 +120,11 @@ async fn recent_objects_and_then_all_are_swept_when_another_slot_has_moved() {
     for (created, expected) in [(LONG_AGO, 0), ("2200-01-01T00:00:00Z", 1)] {
         let server = with_maps(vec![map_created_at(created, 1)]);
         let [mut low, high] = two_members(&server).await;
-        pass(900).await;
-        taken(&mut low.changed_maps);
+        triggers_within(&mut low, 900).await;
         drop(high);
-        pass(60).await;
-        assert_eq!([low.member.status().open, taken(&mut low.changed_maps).len()], [256, expected]);
-        pass(1300).await;
-        assert_eq!(taken(&mut low.changed_maps), ["o@1"]);
+        let early = triggers_within(&mut low, 60).await;
+        assert_eq!([low.member.status().open, early], [256, expected]);
+        assert_eq!(triggers_within(&mut low, 1500).await, 1);
     }
 }
 
