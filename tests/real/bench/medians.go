@@ -135,11 +135,14 @@ func medianCell(figures []string) string {
 	return fmt.Sprintf("%s (%s to %s)", median, least, most)
 }
 
-// meanOf returns as many decimals as the larger figure has.
+// meanOf writes the mean as the larger figure is written.
 func meanOf(smaller, larger string) string {
 	mean := (valueOf(smaller) + valueOf(larger)) / 2
 	if _, decimals, isFraction := strings.Cut(larger, "."); isFraction {
 		return strconv.FormatFloat(mean, 'f', len(decimals), 64)
+	}
+	if !strings.Contains(larger, ",") {
+		return strconv.Itoa(int(mean + 0.5))
 	}
 	return thousands(int(mean + 0.5))
 }

@@ -155,6 +155,12 @@ func TestThePictureHasGainsLossesAndRanges(t *testing.T) {
 	}
 }
 
+func TestNoSavingExceedsTheWhole(t *testing.T) {
+	if got := change(9.7, -0.2); got != "100 % less" {
+		t.Errorf("the change is %q", got)
+	}
+}
+
 func TestATenthOfASecondChangesThePicture(t *testing.T) {
 	picture := mustDraw(t, examplePage)
 	for before, after := range map[string]string{"16.0 (": "16.1 (", "(35.0 to": "(35.1 to", "| weir | 3 | 4.0": "| weir (late) | 3 | 4.0"} {

@@ -90,9 +90,9 @@ func (c comparison) totalChange() string {
 
 func (c comparison) hasFailedCheck() bool { return c.direct.hasFailedCheck || c.proxied.hasFailedCheck }
 
-// change returns a text such as "45 % less" or "6 % more".
+// change returns a text such as "45 % less" or "6 % more". A time from which the writes were subtracted can be below zero.
 func change(before, after float64) string {
-	percent := math.Round(100 * (after - before) / before)
+	percent := math.Round(100 * (max(after, 0) - before) / before)
 	if after < before {
 		return fmt.Sprintf("%.0f %% less", math.Abs(percent))
 	}
