@@ -190,3 +190,11 @@ func TestEachRowHasTheColumnsOfItsTable(t *testing.T) {
 		}
 	}
 }
+
+func TestTheMeanOfTwoRunsIsWrittenLikeItsRange(t *testing.T) {
+	for want, figures := range map[string][]string{"1555 (1370 to 1739)": {"1370", "1739"}, "9,007 (8,907 to 9,107)": {"9,107", "8,907"}} {
+		if got := medianCell(figures); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
