@@ -37,6 +37,6 @@ impl Sweeps {
         }
         let due = self.running.lowest(1);
         self.running = self.running.minus(due);
-        Wake { includes_old: !due.is_empty(), ..Wake::of_suspect(due) }
+        Wake { whole: due, ..Wake::default() }
     }
 }

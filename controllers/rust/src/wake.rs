@@ -28,8 +28,8 @@ pub(crate) struct Wake {
     pub(crate) hashes: BTreeSet<u64>,
     /// The slots whose objects may have missed a wake.
     pub(crate) suspect: Slots,
-    /// This is never sent. The receiver decides when it sweeps the objects that are not recent.
-    pub(crate) includes_old: bool,
+    /// The slots whose objects are swept whatever their age. This is never sent: the receiver decides on it.
+    pub(crate) whole: Slots,
 }
 
 fn hash_of_object(object: &ObjectMeta) -> u64 {
@@ -59,13 +59,13 @@ impl Wake {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.hashes.is_empty() && self.suspect.is_empty()
+        self.hashes.is_empty() && self.suspect.is_empty() && self.whole.is_empty()
     }
 
     pub(crate) fn has(&self, object: &ObjectMeta) -> bool {
         let hash = hash_of_object(object);
-        self.hashes.contains(&hash)
-            || self.suspect.has(slot_of_hash(hash)) && (self.includes_old || is_recent(object))
+        let slot = slot_of_hash(hash);
+        self.hashes.contains(&hash) || self.whole.has(slot) || self.suspect.has(slot) && is_recent(object)
     }
 
     pub(crate) fn add_object(&mut self, object: &ObjectMeta) {
@@ -78,7 +78,7 @@ impl Wake {
 
     pub(crate) fn add(&mut self, other: &Self) {
         self.suspect = self.suspect.union(other.suspect);
-        self.includes_old |= other.includes_old;
+        self.whole = self.whole.union(other.whole);
         self.hashes.extend(&other.hashes);
     }
 
@@ -86,12 +86,13 @@ impl Wake {
     pub(crate) fn take(&mut self, members: usize) -> Self {
         let room = MAX_WOKEN.div_ceil(members.max(1));
         let hashes = std::iter::from_fn(|| self.hashes.pop_first()).take(room).collect();
-        Self { hashes, suspect: std::mem::take(&mut self.suspect), includes_old: false }
+        Self { hashes, ..Self::of_suspect(std::mem::take(&mut self.suspect)) }
     }
 
     /// Keeps only the objects of these slots.
     pub(crate) fn retain(&mut self, slots: Slots) {
         self.suspect = self.suspect.intersect(slots);
+        self.whole = self.whole.intersect(slots);
         self.hashes.retain(|&hash| slots.has(slot_of_hash(hash)));
     }
 }
@@ -114,7 +115,7 @@ impl Beat {
         let wake = Wake {
             hashes: hashes.split(',').filter_map(|digits| u64::from_str_radix(digits, 16).ok()).collect(),
             suspect: Slots::try_from(suspect.to_owned()).unwrap_or_default(),
-            includes_old: false,
+            whole: Slots::default(),
         };
         Self { count: count.parse().unwrap_or_default(), wakes: wakes.parse().unwrap_or_default(), wake }
     }
