@@ -20,12 +20,12 @@ import (
 // loop is the state of one call of Run.
 type loop struct {
 	*Member
-	heartbeat uint64
-	sentWakes uint64
-	overdue   *time.Timer
-	deadline  *time.Timer
-	finished  bool
-	result    error
+	// beat is the last heartbeat. It keeps its wake until a patch has succeeded.
+	beat     beat
+	overdue  *time.Timer
+	deadline *time.Timer
+	finished bool
+	result   error
 
 	election  *election.Lock // nil if the program elects no leader
 	isWaiting bool           // for the election
@@ -187,11 +187,12 @@ func (l *loop) patch(ctx context.Context, read *lease, d decision) error {
 	ctx, cancel := context.WithTimeout(ctx, l.state.times.timeout)
 	defer cancel()
 	sent := l.now()
-	next := l.nextBeat()
-	response, err := l.leases.Patch(ctx, l.group, types.JSONPatchType, read.patch(l.Name(), next, d), metav1.PatchOptions{})
-	if l.beatEnded(next, err); err != nil {
+	l.advanceBeat()
+	response, err := l.leases.Patch(ctx, l.group, types.JSONPatchType, read.patch(l.Name(), l.beat, d), metav1.PatchOptions{})
+	if err != nil {
 		return err
 	}
+	l.beat.wake = Wake{}
 	written, err := parseLease(response.ObjectMeta)
 	if err != nil {
 		return err

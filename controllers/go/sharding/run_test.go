@@ -43,7 +43,7 @@ type testMember struct {
 	*Member
 	group                          *testGroup
 	isCut, isRefused, losesChanges atomic.Bool
-	refusesPatches                 atomic.Bool
+	refusesPatches, losesPatches   atomic.Bool
 	gets, patches                  atomic.Int64
 	exited                         atomic.Bool
 	election                       *election.Lock
@@ -104,7 +104,7 @@ func (m *testMember) Patch(_ context.Context, name string, _ types.PatchType, bo
 		return nil, apierrors.NewInvalid(schema.GroupKind{}, name, nil)
 	}
 	g.stored = patched
-	if m.losesChanges.Load() && strings.Contains(string(body), `"replace"`) {
+	if m.losesPatches.Load() || m.losesChanges.Load() && strings.Contains(string(body), `"replace"`) {
 		return nil, context.DeadlineExceeded
 	}
 	return g.decoded()

@@ -93,7 +93,7 @@ func (w Wake) within(slots Slots) Wake {
 type beat struct {
 	// count differs in each patch that the member sends.
 	count uint64
-	// wakes counts the heartbeats that had a wake, with this one.
+	// wakes is the number of the member's latest wake.
 	wakes uint64
 	wake  Wake
 }
@@ -167,25 +167,15 @@ func (m *Member) OnWake(enqueue func(Wake)) {
 	m.onWake = append(m.onWake, enqueue)
 }
 
-// nextBeat takes the unsent wake. The caller must report the patch's outcome to beatEnded.
-func (l *loop) nextBeat() beat {
+// advanceBeat repeats the wake of a failed patch unchanged. That patch may have been applied and read, and a member that has read
+// a wake's number takes it that it has the whole wake.
+func (l *loop) advanceBeat() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.heartbeat++
-	b := beat{count: l.heartbeat, wakes: l.sentWakes, wake: l.unsentWake.take(l.table.count())}
-	if !b.wake.isEmpty() {
-		b.wakes++
-	}
-	return b
-}
-
-func (l *loop) beatEnded(b beat, err error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if err == nil {
-		l.sentWakes = b.wakes
-	} else {
-		l.unsentWake.add(b.wake)
+	l.beat.count++
+	if l.beat.wake.isEmpty() && !l.unsentWake.isEmpty() {
+		l.beat.wakes++
+		l.beat.wake = l.unsentWake.take(l.table.count())
 	}
 }
 

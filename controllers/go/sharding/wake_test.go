@@ -66,6 +66,32 @@ func TestWakeArrivesOnceAlsoAfterAFailedPatch(t *testing.T) {
 	})
 }
 
+func TestWakeIsNotLostBehindAPatchThatOnlySeemedToFail(t *testing.T) {
+	inGroup(t, func(t *testing.T, g *testGroup) {
+		a, b := g.start("a"), g.start("b")
+		g.pass(40)
+		first, second := countWakes(b, time.Minute), countWakes(b, time.Minute)
+		second.object.UID = otherUIDIn(SlotOf(first.object.UID))
+		a.losesPatches.Store(true)
+		a.Wake(first.object.UID)
+		for first.count.Load() == 0 {
+			g.pass(1)
+		}
+
+		// b reads no heartbeat until the one after the repeated patch.
+		b.isRefused.Store(true)
+		a.Wake(second.object.UID)
+		a.losesPatches.Store(false)
+		for patches := a.patches.Load(); a.patches.Load() < patches+2; {
+			g.pass(1)
+		}
+		b.isRefused.Store(false)
+		if g.pass(30); second.count.Load() == 0 {
+			t.Error("the second object was neither woken nor swept")
+		}
+	})
+}
+
 func TestRecentObjectsAndThenAllAreSweptWhenAnotherSlotHasMoved(t *testing.T) {
 	inGroup(t, func(t *testing.T, g *testGroup) {
 		a, b := g.start("a", withOwnedKind), g.start("b", withOwnedKind)

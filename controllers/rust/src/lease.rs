@@ -13,7 +13,7 @@ use crate::decide::{Action, PAST_DEADLINE};
 use crate::error::Error;
 use crate::ownership::Ownership;
 use crate::table::{Change, Lease, Metadata, new_lease};
-use crate::wake::Beat;
+use crate::wake::{Beat, Wake};
 
 const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 const DRY_RUN: &str = "?dryRun=All";
@@ -114,8 +114,8 @@ pub(crate) struct LeaseLoop {
     pub(crate) api: LeaseApi,
     pub(crate) ownership: Arc<Ownership>,
     pub(crate) exit: Exit,
-    pub(crate) heartbeat: u64,
-    pub(crate) sent_wakes: u64,
+    /// The last heartbeat. It keeps its wake until a patch has succeeded.
+    pub(crate) beat: Beat,
 }
 
 impl Drop for LeaseLoop {
@@ -179,15 +179,11 @@ impl LeaseLoop {
     }
 
     async fn write(&mut self, lease: &Lease, change: &Change) -> kube::Result<Step> {
-        self.heartbeat += 1;
         let name = self.ownership.name();
         let sent = self.ownership.now();
-        let wake = self.ownership.change_unsent_wake(|unsent| unsent.take(lease.members.len()));
-        let beat = Beat { count: self.heartbeat, wakes: self.sent_wakes + u64::from(!wake.is_empty()), wake };
-        let response = self.api.patch("", &lease.patch(name, &beat, change)).await;
-        let response =
-            response.inspect_err(|_| self.ownership.change_unsent_wake(|unsent| unsent.add(&beat.wake)))?;
-        self.sent_wakes = beat.wakes;
+        self.ownership.change_unsent_wake(|unsent| self.beat.advance(unsent, lease.members.len()));
+        let response = self.api.patch("", &lease.patch(name, &self.beat, change)).await?;
+        self.beat.wake = Wake::default();
         let written = match self.api.parse(response) {
             Ok(written) => written,
             Err(error) => return Ok(Step::Aborted(error)),

@@ -26,6 +26,7 @@ use crate::ownership::{GateGuard, Ownership, Status};
 use crate::slots::slot_of;
 use crate::table::new_name;
 use crate::triggers::Triggers;
+use crate::wake::Beat;
 
 /// Settings for tests. Members with different times can own one slot together.
 #[derive(Clone, Copy, Debug, Default)]
@@ -340,8 +341,7 @@ impl Member {
             api: self.api.clone(),
             ownership: Arc::clone(&self.ownership),
             exit: Arc::clone(&self.exit),
-            heartbeat: 0,
-            sent_wakes: 0,
+            beat: Beat::default(),
         };
         let checks = try_join_all(std::mem::take(&mut self.set_up.lock().access_checks));
         let mut lease = JoinSet::new();

@@ -83,7 +83,7 @@ impl Wake {
     }
 
     /// Removes and returns as much as the heartbeat of one of the members has room for.
-    pub(crate) fn take(&mut self, members: usize) -> Self {
+    fn take(&mut self, members: usize) -> Self {
         let room = MAX_WOKEN.div_ceil(members.max(1));
         let hashes = std::iter::from_fn(|| self.hashes.pop_first()).take(room).collect();
         Self { hashes, ..Self::of_suspect(std::mem::take(&mut self.suspect)) }
@@ -102,12 +102,22 @@ impl Wake {
 pub(crate) struct Beat {
     /// Differs in each patch that the member sends.
     pub(crate) count: u64,
-    /// Counts the heartbeats that had a wake, with this one.
+    /// The number of the member's latest wake.
     pub(crate) wakes: u64,
     pub(crate) wake: Wake,
 }
 
 impl Beat {
+    /// Repeats the wake of a failed patch unchanged. That patch may have been applied and read, and a member that has read a
+    /// wake's number takes it that it has the whole wake.
+    pub(crate) fn advance(&mut self, unsent: &mut Wake, members: usize) {
+        self.count += 1;
+        if self.wake.is_empty() && !unsent.is_empty() {
+            self.wakes += 1;
+            self.wake = unsent.take(members);
+        }
+    }
+
     /// Ignores malformed fields, since any change of the text is a sign of life.
     pub(crate) fn parse(text: &str) -> Self {
         let mut fields = text.split_whitespace();

@@ -108,6 +108,22 @@ fn wakes() {
 }
 
 #[test]
+fn a_wake_keeps_its_number_and_its_objects_until_a_patch_succeeds() {
+    let mut beat = Beat::default();
+    let mut unsent = Wake::default();
+    let mut send = |hash, succeeds| {
+        unsent.hashes.insert(hash);
+        beat.advance(&mut unsent, 2);
+        let text = beat.to_string();
+        if succeeds {
+            beat.wake = Wake::default();
+        }
+        text
+    };
+    assert_eq!([send(3, false), send(4, true), send(5, true)], ["1 1 - 3", "2 1 - 3", "3 2 - 4,5"]);
+}
+
+#[test]
 fn decisions() {
     for case in section("decisions") {
         let Case { name, state: given, reads, want } = serde_json::from_value(case).unwrap();
