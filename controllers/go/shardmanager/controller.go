@@ -75,7 +75,7 @@ type gate struct {
 	kind    *kind
 	inner   reconcile.Reconciler
 	waiting waitingRequests
-	// requested and deleted have the uids of the objects that were admitted, and of those that were deleted, within maxLag.
+	// requested has the keys of the requests within maxLag, and deleted the uids of the objects that were deleted in that time.
 	requested, deleted *utilcache.Expiring
 }
 
@@ -86,13 +86,14 @@ func (g *gate) Reconcile(ctx context.Context, request reconcile.Request) (reconc
 	} else if g.group.stopping.Err() != nil {
 		return reconcile.Result{}, nil
 	}
-	// This comes first, or a slot that opens just after the refusal would not find the request.
+	// These come first, or a slot that opens or a deletion that is seen just after the refusal would not find the request.
 	g.waiting.add(request)
+	g.requested.Set(g.group.cache.scoped(g.kind, request.NamespacedName), nil, maxLag)
 	cached := g.group.cached(g.kind, request.NamespacedName)
 	for _, object := range cached {
 		if ctx, done, ok := g.group.admit(ctx, g.kind, object); ok {
 			defer done()
-			if err := g.noteRequest(ctx, object); err != nil {
+			if isReplaced, err := g.wakeIfReplaced(ctx, object); isReplaced || err != nil {
 				return reconcile.Result{}, err
 			}
 			return g.call(ctx, request)
@@ -269,13 +270,7 @@ func (s *opened) Start(ctx context.Context, queue workqueue.TypedRateLimitingInt
 			}
 		}()
 	})
-	s.group.member.OnWake(func(w sharding.Wake) {
-		go func() {
-			if err := s.wake(ctx, w); err != nil && ctx.Err() == nil {
-				s.group.fail(err)
-			}
-		}()
-	})
+	s.group.member.OnWake(func(w sharding.Wake) { go s.wake(w) })
 	context.AfterFunc(ctx, func() {
 		s.group.fail(fmt.Errorf("sharding: the controller of %s has stopped; keep it running for as long as the manager", s.name))
 	})

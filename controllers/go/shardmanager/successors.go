@@ -7,7 +7,6 @@ package shardmanager
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"time"
 
@@ -29,8 +28,8 @@ func (g *Group) wakeSuccessor(uid types.UID) {
 	}
 }
 
-// A child's request wakes no successor if it finds the predecessor still cached. That happens when the watch of the children is
-// ahead of an informer of the primary kind. So a request is repeated if the deletion of its object is seen within maxLag.
+// A child's request wakes no successor if the predecessor has no tombstone yet. That happens when the watch of the children is
+// ahead of that of the primary kind. So a request is repeated if the deletion of its object is seen within maxLag.
 
 // repeatAfterDeletion is for a deletion that is seen after the request. The predicates of For may drop its event.
 func (s *opened) repeatAfterDeletion(h controllerHandler, deleted client.Object) {
@@ -39,25 +38,28 @@ func (s *opened) repeatAfterDeletion(h controllerHandler, deleted client.Object)
 		return
 	}
 	gate.deleted.Set(deleted.GetUID(), nil, maxLag)
-	if _, wasRequested := gate.requested.Get(deleted.GetUID()); wasRequested && h.hasPredicates() {
-		s.enqueue(reconcile.Request{NamespacedName: client.ObjectKeyFromObject(deleted)}, 0)
+	key := client.ObjectKeyFromObject(deleted)
+	if _, wasRequested := gate.requested.Get(key); wasRequested && h.hasPredicates() {
+		s.enqueue(reconcile.Request{NamespacedName: key}, 0)
 	}
 }
 
-// noteRequest finds the successor at once if the deletion has been seen already, and only a second informer still has the object.
-func (g *gate) noteRequest(ctx context.Context, cached metav1.Object) error {
-	g.requested.Set(cached.GetUID(), nil, maxLag)
+// wakeIfReplaced finds the successor at once if the deletion has been seen already, and only a second informer still has the object.
+func (g *gate) wakeIfReplaced(ctx context.Context, cached metav1.Object) (isReplaced bool, _ error) {
 	if _, isDeleted := g.deleted.Get(cached.GetUID()); !isDeleted {
-		return nil
+		return false, nil
 	}
 	live, err := g.group.cache.liveUID(ctx, g.kind, client.ObjectKey{Namespace: cached.GetNamespace(), Name: cached.GetName()})
-	if live == cached.GetUID() {
+	switch live {
+	case "":
+		return false, err
+	case cached.GetUID():
 		// The object had only left the cache's selector.
 		g.deleted.Delete(live)
-	} else if live != "" {
-		g.group.wakeSuccessor(live)
+		return false, nil
 	}
-	return err
+	g.group.wakeSuccessor(live)
+	return true, nil
 }
 
 func (s *opened) watchesOwnedKind() bool {
@@ -66,33 +68,29 @@ func (s *opened) watchesOwnedKind() bool {
 
 // wake enqueues a successor as its controller's Owns would. An object that only may have missed an event has to pass the
 // predicates of For, as in a take-over.
-func (s *opened) wake(ctx context.Context, w sharding.Wake) error {
+func (s *opened) wake(w sharding.Wake) {
 	if !s.watchesOwnedKind() {
-		return nil
+		return
 	}
 	handlers := s.primaryHandlers()
-	objects := s.group.objects(s.kind)
-	for _, o := range objects {
-		// Without a watch of the kind, the controller has sources of its own, whose filters the library cannot see.
-		if w.Has(o) || len(handlers) == 0 && w.MayHave(o) {
-			s.enqueue(reconcile.Request{Namespace: o.GetNamespace(), Name: o.GetName()}, 0)
-		}
-	}
-	if !slices.ContainsFunc(objects, w.MayHave) {
-		return nil
-	}
-	for _, h := range handlers {
-		events := serialHandler{h.events, h.mu}
-		err := eachObject(ctx, h.informer.Informer, func(any) bool { return false }, func(item any) {
-			if o := objectOf(item); o != nil && w.MayHave(o) {
-				events.OnAdd(item, true)
+	for _, informer := range s.group.informers(s.kind) {
+		for _, item := range informer.GetStore().List() {
+			o := objectOf(item)
+			if o == nil {
+				continue
 			}
-		})
-		if err != nil {
-			return fmt.Errorf("sharding: cannot enqueue the %s that may have missed an event: %w", s.name, err)
+			isSwept := w.MayHave(o)
+			// Without a watch of the kind, the controller has sources of its own, whose filters the library cannot see.
+			if w.Has(o) || isSwept && len(handlers) == 0 {
+				s.enqueue(reconcile.Request{NamespacedName: client.ObjectKeyFromObject(o)}, 0)
+			}
+			for _, h := range handlers {
+				if isSwept && h.informer.form == informer.form {
+					serialHandler{h.events, h.mu}.OnAdd(item, true)
+				}
+			}
 		}
 	}
-	return nil
 }
 
 // primaryHandlers returns the handlers of For, or without one, all handlers of the primary kind.

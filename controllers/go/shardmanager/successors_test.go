@@ -97,7 +97,51 @@ func TestSuccessorIsWokenWhileASecondInformerHasThePredecessor(t *testing.T) {
 	successor := r.putAged("ours", theirs, time.Hour)
 	r.remove("Secret", "ours")
 	r.await("a retry", func() bool { return r.countRequests("get pods") > 1 })
+	calls = len(r.recorded(""))
 	r.forbid("")
+	r.awaitHeartbeat(successor)
+	if later := r.recorded("")[calls:]; len(later) > 0 {
+		t.Errorf("the member has reconciled %q, whose object another member has", later)
+	}
+}
+
+func TestSuccessorIsWokenIfTheRequestComesBetweenTheStoreAndTheHandlerOfFor(t *testing.T) {
+	r := twoPods(t, manager.Options{})
+	r.put("Secret", "other", theirs, r.put("Pod", "other", ours))
+	releaseFor, releaseChild := make(chan struct{}), make(chan struct{})
+	hold := func(name string, release chan struct{}) bool {
+		r.record("held", name)
+		select {
+		case <-release:
+		case <-t.Context().Done():
+		}
+		return true
+	}
+	slowFor := builder.WithPredicates(predicate.Funcs{
+		UpdateFunc: func(event.UpdateEvent) bool { return !hold("For", releaseFor) },
+		DeleteFunc: func(event.DeleteEvent) bool { return false },
+	})
+	slowOwns := builder.WithPredicates(predicate.Funcs{DeleteFunc: func(event.DeleteEvent) bool { return hold("Owns", releaseChild) }})
+	// An earlier request for the name would be repeated anyway.
+	ignoresOurs := predicate.Funcs{CreateFunc: func(e event.CreateEvent) bool { return e.Object.GetName() != "ours" }}
+	r.complete(builder.ControllerManagedBy(r.manager).For(pod, slowFor).Owns(secret, slowOwns).WithEventFilter(ignoresOurs), r.recorder(""))
+	r.start()
+	r.awaitOpeningWake()
+	r.awaitSeen("", "other")
+	r.label("Pod", "other", "changed")
+	r.remove("Secret", "ours")
+	r.awaitSeen("held", "For", "Owns")
+
+	r.remove("Pod", "ours")
+	successor := r.putAged("ours", theirs, time.Hour)
+	r.await("the store to drop the predecessor", func() bool {
+		return len(r.group.cached(r.group.allSources()[0].kind, client.ObjectKey{Namespace: "ops", Name: "ours"})) == 0
+	})
+	calls := len(r.recorded(""))
+	close(releaseChild)
+	r.label("Secret", "other", "changed")
+	r.await("the request after the child's", func() bool { return len(r.recorded("")) > calls })
+	close(releaseFor)
 	r.awaitHeartbeat(successor)
 }
 
