@@ -330,13 +330,14 @@ fn refuse_unserved(parts: &Parts, collection: &Collection, reason: PassReason) -
     Outcome::error(parts, &status)
 }
 
-/// Makes a request cheap whose objects nobody will read. Its selectors stay, because authorization sees them.
+/// Makes a request cheap whose objects nobody will read. Its selectors stay, because authorization sees them, and `pretty`
+/// because it shapes the error.
 pub(super) fn ask_for_one_object(parts: &mut Parts) {
     let query = parts.uri.query().unwrap_or_default();
     // Without its resourceVersion a watch would send every object. With that of 0, a list would ignore the limit.
     let is_watch = query.split('&').any(|pair| matches!(pair, "watch=1" | "watch=true"));
     let is_kept = |pair: &&str| match pair.split('=').next() {
-        Some("watch" | "fieldSelector" | "labelSelector") => true,
+        Some("watch" | "fieldSelector" | "labelSelector" | "pretty") => true,
         Some("resourceVersion") => is_watch,
         _ => false,
     };
@@ -375,7 +376,7 @@ mod tests {
     #[test]
     fn a_request_for_the_status_alone_asks_for_few_objects() {
         for (query, expected) in [
-            ("resourceVersion=0&limit=500&labelSelector=a", "labelSelector=a&limit=1"),
+            ("resourceVersion=0&limit=500&labelSelector=a&pretty=1", "labelSelector=a&pretty=1&limit=1"),
             ("resourceVersion=7&watch=true&timeoutSeconds=300", "resourceVersion=7&watch=true&limit=1"),
         ] {
             let (mut parts, ()) =
