@@ -4,7 +4,6 @@ package faults
 
 import (
 	"context"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -43,11 +42,8 @@ func upstreamLists(t *testing.T, since time.Time) map[string][]audit.Entry {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, e := range audit.From(entries, audit.Feed) {
-			// Single-name and single-namespace requests are freshness probes. Later pages belong to their
-			// list.
-			isPart := strings.Contains(e.URI, "fieldSelector=metadata.name") || e.ObjectRef.Namespace != "" || strings.Contains(e.URI, "continue=")
-			if !isPart && !e.IsComparison() && (e.Verb == "list" || strings.Contains(e.URI, "sendInitialEvents=true")) {
+		for _, e := range entries {
+			if e.IsLoad() {
 				lists[k.plural] = append(lists[k.plural], e)
 			}
 		}

@@ -5,7 +5,6 @@ package network
 import (
 	"fmt"
 	"net/url"
-	"strconv"
 	"testing"
 	"time"
 
@@ -38,10 +37,9 @@ func requests(t *testing.T, filter audit.Filter) []audit.Entry {
 	return entries
 }
 
-// isForProof recognizes a probe, a proof's metadata list, whose limit is just above the mirror's count, and a catch-up.
+// isForProof recognizes the watch of a probe or of a catch-up. Their number follows that of the consistent lists.
 func isForProof(query url.Values) bool {
-	limit, err := strconv.Atoi(query.Get("limit"))
-	return query.Has("fieldSelector") || err == nil && limit < 2*objects || query.Get("timeoutSeconds") == "3"
+	return query.Has("fieldSelector") || query.Get("timeoutSeconds") == "3"
 }
 
 func costSoFar(t *testing.T, d *deployment, resource string) upstreamCost {
@@ -49,15 +47,12 @@ func costSoFar(t *testing.T, d *deployment, resource string) upstreamCost {
 	for _, e := range audit.From(requests(t, audit.Filter{Resource: resource}), audit.Feed) {
 		uri, err := url.Parse(e.URI)
 		must(t, err)
-		query := uri.Query()
 		switch {
 		case e.IsComparison():
 			cost.comparisons++
-		case isForProof(query):
-			// Their number follows that of the consistent lists.
-		case e.Verb == "list" || query.Get("sendInitialEvents") == "true":
+		case e.IsLoad():
 			cost.lists++
-		case e.Verb == "watch":
+		case e.Verb == "watch" && !isForProof(uri.Query()):
 			cost.watches++
 		}
 	}

@@ -158,8 +158,8 @@ func assertResumedWithoutRelist(t *testing.T, name string, since time.Time) {
 		clear(counts)
 		found, err := log.Requests(audit.Filter{User: name, Resource: "configmaps", Since: since})
 		for _, e := range audit.From(found, audit.Feed) {
-			// Single-object requests and comparisons are freshness probes, not relists.
-			if !e.IsComparison() && !strings.Contains(e.URI, "fieldSelector") {
+			// A watch of a single object is a probe of freshness.
+			if e.IsLoad() || e.Verb == "watch" && !strings.Contains(e.URI, "fieldSelector") {
 				counts[e.Verb]++
 			}
 		}

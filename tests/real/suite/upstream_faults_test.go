@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -106,8 +105,8 @@ func TestRF03_APIServerRestartCausesNoRelist(t *testing.T) {
 	}
 	verifyAll(t, all, touch(t, all, 20), time.Minute)
 	for _, f := range all {
-		for _, e := range audit.From(auditedRequests(t, audit.Filter{Since: since, Resource: f.kind.plural, Verb: "list"}), audit.Feed) {
-			if !e.IsComparison() && !strings.Contains(e.URI, "fieldSelector=metadata.name") { // single-name lists are probes, not relists
+		for _, e := range auditedRequests(t, audit.Filter{Since: since, Resource: f.kind.plural}) {
+			if e.IsLoad() {
 				t.Errorf("weir relisted: %s", e)
 			}
 		}

@@ -3,6 +3,7 @@
 package audit
 
 import (
+	"net/url"
 	"strings"
 )
 
@@ -13,6 +14,9 @@ const (
 	proofSuffix  = "(proof)"
 	ownPrefix    = "weir/"
 )
+
+// feedPageSize is the limit of a feed's first page.
+const feedPageSize = "500"
 
 // Source identifies the originator of an upstream request.
 type Source int
@@ -52,6 +56,14 @@ func From(entries []Entry, source Source) []Entry {
 		}
 	}
 	return kept
+}
+
+// IsLoad reports whether the entry is the first page of a list with which a feed loads a mirror. Its limit tells it from the
+// probes, comparisons and periodic samples that feeds also send.
+func (e Entry) IsLoad() bool {
+	_, text, _ := strings.Cut(e.URI, "?")
+	query, _ := url.ParseQuery(text)
+	return e.Source() == Feed && e.Verb == "list" && query.Get("limit") == feedPageSize && !query.Has("continue")
 }
 
 // IsComparison reports whether the entry is a page of the metadata-only list that a feed compares with its shards after a
