@@ -67,6 +67,7 @@ func TestCheck(t *testing.T) {
 		"a child dropped":       {func(h *History) { h.Reconciles[1].Read.Child, h.Reconciles[2].Read.Child = 2, 0 }, []Promise{MoveIsNoDelete}},
 		"an object dropped":     {func(h *History) { h.Reconciles[2].Read = Revisions{} }, []Promise{MoveIsNoDelete}},
 		"a reconcile cut short": {func(h *History) { h.Reconciles[3].Read, h.Reconciles[3].Returned = Revisions{}, false }, nil},
+		"a read that failed":    {func(h *History) { h.Reconciles[3].Read, h.Reconciles[3].Failed = Revisions{}, true }, nil},
 		"an object deleted": {func(h *History) {
 			h.Reconciles[3].Read, h.Deleted = Revisions{}, map[string]time.Time{"x": at(24)}
 		}, nil},

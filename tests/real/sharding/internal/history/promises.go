@@ -90,7 +90,8 @@ func outsideTenure(slot int, reconciles []Reconcile, tenures []tenure) []Violati
 // writes, and children are never deleted.
 func (h History) checkReads(r Reconcile, earlier []Reconcile) []Violation {
 	if r.Read.Object == 0 {
-		if deleted, ok := h.Deleted[r.Name]; ok && deleted.Before(r.End) {
+		// A missing object is no failure, but a get that is cancelled when the member leaves is.
+		if deleted, ok := h.Deleted[r.Name]; r.Failed || ok && deleted.Before(r.End) {
 			return nil
 		}
 		return []Violation{violation(MoveIsNoDelete, "%v missed the object", r)}
