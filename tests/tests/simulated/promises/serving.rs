@@ -23,7 +23,7 @@ async fn weir_stops_serving_once_no_apiserver_has_responded_for_20_seconds() {
     world.kill(0);
     assert!(timeout(Duration::from_secs(60), &mut fails).await.is_err(), "one apiserver is enough");
     world.kill(1);
-    // The last response is up to 3 s old, and the check runs once a second.
+    // The last response is up to 3.5 s old, and the check runs once a second.
     let (_, took) = timed(timeout(Duration::from_secs(60), fails)).await;
-    assert_seconds("the failure", took, 17.0..21.2);
+    assert_seconds("the failure", took, 16.5..21.2);
 }
