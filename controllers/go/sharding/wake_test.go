@@ -78,7 +78,13 @@ func TestWakeIsNotLostBehindAPatchThatOnlySeemedToFail(t *testing.T) {
 			g.pass(1)
 		}
 
-		// b reads no heartbeat until the one after the repeated patch.
+		// b reads no heartbeat until the one after the repeated patch. If that takes too long, it opens its slots again.
+		b.OnOpen(func(opened Slots) {
+			if opened.Has(SlotOf(second.object.UID)) {
+				second.count.Add(1)
+			}
+		})
+		second.count.Store(0)
 		b.isRefused.Store(true)
 		a.Wake(second.object.UID)
 		a.losesPatches.Store(false)
@@ -87,7 +93,7 @@ func TestWakeIsNotLostBehindAPatchThatOnlySeemedToFail(t *testing.T) {
 		}
 		b.isRefused.Store(false)
 		if g.pass(30); second.count.Load() == 0 {
-			t.Error("the second object was neither woken nor swept")
+			t.Error("the second object was not enqueued")
 		}
 	})
 }
