@@ -154,6 +154,17 @@ func (g *testGroup) pass(seconds int) {
 	}
 }
 
+// passUntil advances the clock until the condition holds, for at most a minute.
+func (g *testGroup) passUntil(description string, condition func() bool) {
+	g.t.Helper()
+	for range 60 {
+		if g.pass(1); condition() {
+			return
+		}
+	}
+	g.t.Fatalf("timed out waiting until %s", description)
+}
+
 func (g *testGroup) expectOpen(want []int, of ...*testMember) {
 	g.t.Helper()
 	var got []int

@@ -167,8 +167,8 @@ func (m *Member) OnWake(enqueue func(Wake)) {
 	m.onWake = append(m.onWake, enqueue)
 }
 
-// advanceBeat repeats the wake of a failed patch unchanged. That patch may have been applied and read, and a member that has read
-// a wake's number takes it that it has the whole wake.
+// advanceBeat repeats the wake of a failed patch unchanged. That patch may have been applied and read, and a member that has seen
+// a wake's number does not sweep for it. Objects that were added under that number could thus be lost.
 func (l *loop) advanceBeat() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

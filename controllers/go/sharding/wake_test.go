@@ -74,9 +74,7 @@ func TestWakeIsNotLostBehindAPatchThatOnlySeemedToFail(t *testing.T) {
 		second.object.UID = otherUIDIn(SlotOf(first.object.UID))
 		a.losesPatches.Store(true)
 		a.Wake(first.object.UID)
-		for first.count.Load() == 0 {
-			g.pass(1)
-		}
+		g.passUntil("b has read the failed patch", func() bool { return first.count.Load() > 0 })
 
 		// b reads no heartbeat until the one after the repeated patch. If that takes too long, it opens its slots again.
 		b.OnOpen(func(opened Slots) {
@@ -84,13 +82,13 @@ func TestWakeIsNotLostBehindAPatchThatOnlySeemedToFail(t *testing.T) {
 				second.count.Add(1)
 			}
 		})
+		// OnOpen has also reported the slots that are open now.
 		second.count.Store(0)
 		b.isRefused.Store(true)
 		a.Wake(second.object.UID)
 		a.losesPatches.Store(false)
-		for patches := a.patches.Load(); a.patches.Load() < patches+2; {
-			g.pass(1)
-		}
+		patches := a.patches.Load()
+		g.passUntil("a has sent two patches", func() bool { return a.patches.Load() >= patches+2 })
 		b.isRefused.Store(false)
 		if g.pass(30); second.count.Load() == 0 {
 			t.Error("the second object was not enqueued")

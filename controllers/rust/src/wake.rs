@@ -108,8 +108,8 @@ pub(crate) struct Beat {
 }
 
 impl Beat {
-    /// Repeats the wake of a failed patch unchanged. That patch may have been applied and read, and a member that has read a
-    /// wake's number takes it that it has the whole wake.
+    /// Repeats the wake of a failed patch unchanged. That patch may have been applied and read, and a member that has seen a
+    /// wake's number does not sweep for it. Objects that were added under that number could thus be lost.
     pub(crate) fn advance(&mut self, unsent: &mut Wake, members: usize) {
         self.count += 1;
         if self.wake.is_empty() && !unsent.is_empty() {
