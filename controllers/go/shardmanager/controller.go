@@ -13,7 +13,7 @@ import (
 	"sync/atomic"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	utilcache "k8s.io/apimachinery/pkg/util/cache"
+	"k8s.io/apimachinery/pkg/types"
 	toolscache "k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/util/workqueue"
 	"sigs.k8s.io/controller-runtime/pkg/client"
@@ -67,7 +67,11 @@ func (g *Group) Gate(primary client.Object, inner reconcile.Reconciler) reconcil
 }
 
 func (g *Group) gate(k *kind, inner reconcile.Reconciler) reconcile.Reconciler {
-	return &gate{group: g, kind: k, inner: inner, requested: utilcache.NewExpiring(), deleted: utilcache.NewExpiring()}
+	return &gate{
+		group: g, kind: k, inner: inner,
+		requested: newExpiring[client.ObjectKey, struct{}](k.clock),
+		deleted:   newExpiring[types.UID, struct{}](k.clock),
+	}
 }
 
 type gate struct {
@@ -76,7 +80,8 @@ type gate struct {
 	inner   reconcile.Reconciler
 	waiting waitingRequests
 	// requested has the keys of the requests within maxLag, and deleted the uids of the objects that were deleted in that time.
-	requested, deleted *utilcache.Expiring
+	requested *expiring[client.ObjectKey, struct{}]
+	deleted   *expiring[types.UID, struct{}]
 }
 
 func (g *gate) Reconcile(ctx context.Context, request reconcile.Request) (reconcile.Result, error) {
@@ -88,15 +93,16 @@ func (g *gate) Reconcile(ctx context.Context, request reconcile.Request) (reconc
 	}
 	// These come first, or a slot that opens or a deletion that is seen just after the refusal would not find the request.
 	g.waiting.add(request)
-	g.requested.Set(g.group.cache.scoped(g.kind, request.NamespacedName), nil, maxLag)
+	g.requested.set(g.group.cache.scoped(g.kind, request.NamespacedName), struct{}{}, maxLag)
 	cached := g.group.cached(g.kind, request.NamespacedName)
 	for _, object := range cached {
 		if ctx, done, ok := g.group.admit(ctx, g.kind, object); ok {
 			defer done()
-			if isReplaced, err := g.wakeIfReplaced(ctx, object); isReplaced || err != nil {
+			if isReplaced, err := g.wakeIfReplaced(ctx, object); err != nil {
 				return reconcile.Result{}, err
+			} else if !isReplaced {
+				return g.call(ctx, request)
 			}
-			return g.call(ctx, request)
 		}
 	}
 	if deleted := g.kind.tombstone(request.NamespacedName); deleted != nil {

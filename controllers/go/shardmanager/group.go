@@ -92,6 +92,7 @@ type kind struct {
 	hasOnlyChildren bool
 	// isReferenced is set when a sharded controller watches the kind other than by For or Owns.
 	isReferenced atomic.Bool
+	clock        clock.Clock
 	tombstones   *tombstones
 	elsewhere    *elsewhere
 }
@@ -227,7 +228,7 @@ func (g *Group) resolveKinds(scheme *runtime.Scheme) error {
 		}
 		k := &kind{
 			key: d.key, gvk: gvk, hasOnlyChildren: d.hasOnlyChildren,
-			tombstones: newTombstones(clock.RealClock{}), elsewhere: newElsewhere(clock.RealClock{}),
+			clock: clock.RealClock{}, tombstones: newTombstones(clock.RealClock{}), elsewhere: newElsewhere(clock.RealClock{}),
 		}
 		if known := kinds[gvk.GroupKind()]; known != nil {
 			if known.key != d.key {

@@ -18,8 +18,9 @@ import (
 	"weir.dev/controllers/sharding"
 )
 
-// maxLag is how far the watch of a primary kind may be behind that of its children. A member leaves if a watch fails for so long.
-const maxLag = 2 * time.Minute
+// maxLag exceeds how far the watch of a primary kind can be behind that of its children. The server ends a silent watch within
+// ten minutes, a list that hangs fails after two, and a member leaves after two more minutes of failures.
+const maxLag = 15 * time.Minute
 
 // wakeSuccessor does nothing in a group without owned kinds, where every member sees the events of all children.
 func (g *Group) wakeSuccessor(uid types.UID) {
@@ -37,16 +38,16 @@ func (s *opened) repeatAfterDeletion(h controllerHandler, deleted client.Object)
 	if gate == nil || !s.watchesOwnedKind() || h.kind != s.kind {
 		return
 	}
-	gate.deleted.Set(deleted.GetUID(), nil, maxLag)
+	gate.deleted.set(deleted.GetUID(), struct{}{}, maxLag)
 	key := client.ObjectKeyFromObject(deleted)
-	if _, wasRequested := gate.requested.Get(key); wasRequested && h.hasPredicates() {
+	if _, wasRequested := gate.requested.get(key); wasRequested && h.hasPredicates() {
 		s.enqueue(reconcile.Request{NamespacedName: key}, 0)
 	}
 }
 
 // wakeIfReplaced finds the successor at once if the deletion has been seen already, and only a second informer still has the object.
 func (g *gate) wakeIfReplaced(ctx context.Context, cached metav1.Object) (isReplaced bool, _ error) {
-	if _, isDeleted := g.deleted.Get(cached.GetUID()); !isDeleted {
+	if _, isDeleted := g.deleted.get(cached.GetUID()); !isDeleted {
 		return false, nil
 	}
 	live, err := g.group.cache.liveUID(ctx, g.kind, client.ObjectKey{Namespace: cached.GetNamespace(), Name: cached.GetName()})
@@ -55,7 +56,7 @@ func (g *gate) wakeIfReplaced(ctx context.Context, cached metav1.Object) (isRepl
 		return false, err
 	case cached.GetUID():
 		// The object had only left the cache's selector.
-		g.deleted.Delete(live)
+		g.deleted.delete(live)
 		return false, nil
 	}
 	g.group.wakeSuccessor(live)

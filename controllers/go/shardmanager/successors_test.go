@@ -12,6 +12,7 @@ import (
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	clocktesting "k8s.io/utils/clock/testing"
 	"sigs.k8s.io/controller-runtime/pkg/builder"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/event"
@@ -65,6 +66,8 @@ func TestEventOfAPredecessorsChildWakesTheSuccessor(t *testing.T) {
 
 func TestSuccessorIsWokenIfTheChildsEventOvertakesThePredecessors(t *testing.T) {
 	r := twoPods(t, manager.Options{})
+	clock := clocktesting.NewFakeClock(time.Now())
+	r.group.kindOf(pod).clock = clock
 	noDeletions := builder.WithPredicates(predicate.Funcs{DeleteFunc: func(event.DeleteEvent) bool { return false }})
 	r.complete(builder.ControllerManagedBy(r.manager).For(pod, noDeletions).Owns(secret), r.recorder(""))
 	r.start()
@@ -73,7 +76,8 @@ func TestSuccessorIsWokenIfTheChildsEventOvertakesThePredecessors(t *testing.T) 
 	r.remove("Secret", "ours")
 	r.await("the child's event", func() bool { return len(r.recorded("")) > calls })
 
-	// The server has the successor before the member hears of the deletion.
+	// The server has the successor before the member hears of the deletion: its watch was silent, and then two lists hung.
+	clock.Step(14 * time.Minute)
 	r.pausesWatches.Store(true)
 	r.remove("Pod", "ours")
 	successor := r.putAged("ours", theirs, time.Hour)
@@ -81,7 +85,8 @@ func TestSuccessorIsWokenIfTheChildsEventOvertakesThePredecessors(t *testing.T) 
 	r.awaitHeartbeat(successor)
 }
 
-func TestSuccessorIsWokenWhileASecondInformerHasThePredecessor(t *testing.T) {
+// withLaggingInformer returns a member that has reconciled the deletion of a Pod, which its informer of metadata still has.
+func withLaggingInformer(t *testing.T) *rig {
 	r := twoPods(t, manager.Options{})
 	_, err := r.manager.GetCache().GetInformer(t.Context(), &metav1.PartialObjectMetadata{APIVersion: "v1", Kind: "Pod"})
 	r.must(err)
@@ -92,12 +97,23 @@ func TestSuccessorIsWokenWhileASecondInformerHasThePredecessor(t *testing.T) {
 	r.pausesMetadata.Store(true)
 	r.remove("Pod", "ours")
 	r.await("the predecessor's deletion", func() bool { return len(r.recorded("")) > calls })
+	return r
+}
 
+func TestOwnSuccessorIsReconciledWhileASecondInformerHasThePredecessor(t *testing.T) {
+	r := withLaggingInformer(t)
+	calls := len(r.recorded(""))
+	r.put("Pod", "ours", ours)
+	r.await("the successor", func() bool { return len(r.recorded("")) > calls })
+}
+
+func TestSuccessorIsWokenWhileASecondInformerHasThePredecessor(t *testing.T) {
+	r := withLaggingInformer(t)
 	r.forbid("get pods")
 	successor := r.putAged("ours", theirs, time.Hour)
 	r.remove("Secret", "ours")
 	r.await("a retry", func() bool { return r.countRequests("get pods") > 1 })
-	calls = len(r.recorded(""))
+	calls := len(r.recorded(""))
 	r.forbid("")
 	r.awaitHeartbeat(successor)
 	if later := r.recorded("")[calls:]; len(later) > 0 {
