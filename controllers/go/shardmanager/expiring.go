@@ -1,4 +1,4 @@
-// A map whose entries expire, and whose memory follows the number of keys rather than that of the writes.
+// A map whose entries expire, and in which setting the same value again and again takes little memory.
 
 package shardmanager
 

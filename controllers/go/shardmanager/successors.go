@@ -18,7 +18,7 @@ import (
 	"weir.dev/controllers/sharding"
 )
 
-// maxLag exceeds how far the watch of a primary kind can be behind that of its children. The server ends a silent watch within
+// maxLag is how far the watch of a primary kind may be behind that of its children. The server ends one silent watch within
 // ten minutes, a list that hangs fails after two, and a member leaves after two more minutes of failures.
 const maxLag = 15 * time.Minute
 
@@ -50,7 +50,8 @@ func (g *gate) wakeIfReplaced(ctx context.Context, cached metav1.Object) (isRepl
 	if _, isDeleted := g.deleted.get(cached.GetUID()); !isDeleted {
 		return false, nil
 	}
-	live, err := g.group.cache.liveUID(ctx, g.kind, client.ObjectKey{Namespace: cached.GetNamespace(), Name: cached.GetName()})
+	key := client.ObjectKey{Namespace: cached.GetNamespace(), Name: cached.GetName()}
+	live, err := g.group.cache.liveUID(ctx, g.kind, key)
 	switch live {
 	case "":
 		return false, err
@@ -59,7 +60,10 @@ func (g *gate) wakeIfReplaced(ctx context.Context, cached metav1.Object) (isRepl
 		g.deleted.delete(live)
 		return false, nil
 	}
-	g.group.wakeSuccessor(live)
+	// The request itself reaches a successor in this member, and a wake would bring the request back.
+	if !slices.ContainsFunc(g.group.cached(g.kind, key), func(o metav1.Object) bool { return o.GetUID() == live }) {
+		g.group.wakeSuccessor(live)
+	}
 	return true, nil
 }
 

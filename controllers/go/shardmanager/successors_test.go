@@ -28,13 +28,17 @@ func (r *rig) putAged(name string, slot uint8, age time.Duration) string {
 	return strconv.FormatUint(hash.Sum64(), 16)
 }
 
+func (r *rig) sentPatches() []string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Clone(r.patches)
+}
+
 // awaitHeartbeat waits for a heartbeat of the member under test that has the text.
 func (r *rig) awaitHeartbeat(text string) {
 	r.t.Helper()
 	r.await("a heartbeat with "+text, func() bool {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		return slices.ContainsFunc(r.patches, func(patch string) bool { return strings.Contains(patch, text) })
+		return slices.ContainsFunc(r.sentPatches(), func(patch string) bool { return strings.Contains(patch, text) })
 	})
 }
 
@@ -103,8 +107,13 @@ func withLaggingInformer(t *testing.T) *rig {
 func TestOwnSuccessorIsReconciledWhileASecondInformerHasThePredecessor(t *testing.T) {
 	r := withLaggingInformer(t)
 	calls := len(r.recorded(""))
-	r.put("Pod", "ours", ours)
+	successor := r.putAged("ours", ours, time.Hour)
 	r.await("the successor", func() bool { return len(r.recorded("")) > calls })
+	sent := len(r.sentPatches())
+	r.await("two heartbeats", func() bool { return len(r.sentPatches()) >= sent+2 })
+	if strings.Contains(strings.Join(r.sentPatches(), ""), successor) {
+		t.Error("the member has woken its own object")
+	}
 }
 
 func TestSuccessorIsWokenWhileASecondInformerHasThePredecessor(t *testing.T) {
@@ -181,9 +190,7 @@ func TestOnlyARequestThatPassesThePredicatesWakesASuccessor(t *testing.T) {
 	r.await("a retry", func() bool { return r.countRequests("get pods") > 1 })
 	r.forbid("")
 	r.awaitHeartbeat(successors["ours"])
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if strings.Contains(strings.Join(r.patches, ""), successors["excluded"]) {
+	if strings.Contains(strings.Join(r.sentPatches(), ""), successors["excluded"]) {
 		t.Error("an excluded object was woken")
 	}
 }

@@ -16,7 +16,7 @@ import (
 )
 
 // tombstoneLife outlasts a queue's longest default backoff, 1000 s. It counts from the last event or call, and bounds the
-// tombstones: ten deletions a second keep 12,000 of them. A later request goes to the slot of the name.
+// tombstones: ten deletions a second keep about 12,000. A later request goes to the slot of the name.
 const tombstoneLife = 20 * time.Minute
 
 // tombstones has the uid of each primary object that may have been deleted. All controllers of the kind share them.
