@@ -50,6 +50,20 @@ struct Revisions {
     child: Option<String>,
 }
 
+/// Prints the event `cancelled` if the library drops a reconcile. In Go, a cancelled reconcile returns.
+struct Running<'a> {
+    name: &'a str,
+    has_returned: bool,
+}
+
+impl Drop for Running<'_> {
+    fn drop(&mut self) {
+        if !self.has_returned {
+            emit(&json!({"event": "cancelled", "at": now(), "name": self.name}));
+        }
+    }
+}
+
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let arguments: Vec<String> = std::env::args().collect();
@@ -82,6 +96,7 @@ async fn reconcile(object: Arc<ConfigMap>, context: Arc<Context>) -> kube::Resul
     let hold = context.holds.join(&name);
     let is_held = hold.exists();
     emit(&json!({"event": "start", "at": now(), "name": name, "uid": object.uid(), "held": is_held}));
+    let mut running = Running { name: &name, has_returned: false };
     while is_held && hold.exists() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
@@ -89,6 +104,7 @@ async fn reconcile(object: Arc<ConfigMap>, context: Arc<Context>) -> kube::Resul
     let mut wrote = Revisions::default();
     let result = Box::pin(converge(&object, &context, &mut read, &mut wrote)).await;
     let failed = result.is_err();
+    running.has_returned = true;
     emit(&json!({"event": "end", "at": now(), "name": name, "read": read, "wrote": wrote, "failed": failed}));
     result.map(|()| Action::await_change())
 }

@@ -51,7 +51,6 @@ type member struct {
 	running    map[string]int // indexes into reconciles, by object name
 	held       string         // the object of the last blocked reconcile
 	stopped    time.Time      // when it was frozen or had exited
-	closed     time.Time      // when its last open slot closed
 	wasUnready bool           // after it had been ready
 }
 
@@ -160,29 +159,30 @@ func (m *member) apply(e event) {
 		if e.Held {
 			m.held = e.Name
 		}
-	case "end":
-		index, isRunning := m.running[e.Name]
-		if !isRunning {
-			m.t.Errorf("a %s reconcile of %s has outlived its member's name", m.language, e.Name)
-			return
-		}
-		r := &m.reconciles[index]
-		r.End, r.Returned, r.Failed, r.Read, r.Wrote = time.Unix(0, e.At), true, e.Failed, e.Read, e.Wrote
-		delete(m.running, e.Name)
+	case "end", "cancelled":
+		m.endReconcile(e)
 	}
 }
 
-// setStatus needs the lock. A cancelled reconcile in Rust prints no end, and counts until the slots closed.
+// endReconcile needs the lock.
+func (m *member) endReconcile(e event) {
+	index, isRunning := m.running[e.Name]
+	if !isRunning {
+		m.t.Errorf("a %s reconcile of %s has ended without a start", m.language, e.Name)
+		return
+	}
+	delete(m.running, e.Name)
+	r := &m.reconciles[index]
+	if e.Event == "cancelled" {
+		// A frozen member drops its reconciles only when it continues, and they do nothing in between.
+		r.End = cmp.Or(m.stopped, time.Unix(0, e.At))
+		return
+	}
+	r.End, r.Returned, r.Failed, r.Read, r.Wrote = time.Unix(0, e.At), true, e.Failed, e.Read, e.Wrote
+}
+
+// setStatus needs the lock.
 func (m *member) setStatus(next status) {
-	if m.status.Open > 0 && next.Open == 0 {
-		m.closed = time.Now()
-	}
-	if next.Name != m.status.Name {
-		for _, index := range m.running {
-			m.reconciles[index].End = cmp.Or(m.stopped, m.closed)
-		}
-		clear(m.running)
-	}
 	m.wasUnready = m.wasUnready || m.status.Joined && !next.Joined
 	m.status = next
 }
