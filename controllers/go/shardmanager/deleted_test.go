@@ -183,7 +183,7 @@ func TestTombstoneOutlastsTheLongestRequeue(t *testing.T) {
 	if d.clock.Step(30 * time.Minute); !d.reconcile(reconcile.Result{}) {
 		t.Error("another controller's call, or an event, has cut the tombstone's life")
 	}
-	if d.clock.Step(tombstoneLife + expiryStep); d.reconcile(reconcile.Result{}) {
+	if d.clock.Step(tombstoneLife); d.reconcile(reconcile.Result{}) {
 		t.Error("the tombstone does not expire")
 	}
 }

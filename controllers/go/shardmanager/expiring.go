@@ -1,44 +1,49 @@
-// A map whose entries expire, and in which setting the same value again and again takes little memory.
+// A map whose entries expire. apimachinery's cache.Expiring holds memory for each Set until that expires, which is too much for
+// keys that are set at every event.
 
 package shardmanager
 
 import (
+	"maps"
 	"sync"
 	"time"
 
-	utilcache "k8s.io/apimachinery/pkg/util/cache"
 	"k8s.io/utils/clock"
 )
 
-// expiryStep is added to a life that has to be extended, so that an unchanged entry is set at most once in this time.
-// [utilcache.Expiring] holds memory for each Set until that expires.
-const expiryStep = time.Minute
+// pruneInterval is the least time between two removals of the expired entries. Only a write removes them.
+const pruneInterval = time.Minute
 
 // expiring only ever extends the life of an entry.
-type expiring[K, V comparable] struct {
-	clock   clock.Clock
-	mu      sync.Mutex // makes a change atomic
-	entries *utilcache.Expiring
+type expiring[K comparable, V any] struct {
+	clock    clock.Clock
+	mu       sync.Mutex
+	entries  map[K]expiringEntry[V]
+	prunedAt time.Time
 }
 
-type expiringEntry[V comparable] struct {
+type expiringEntry[V any] struct {
 	value  V
 	expiry time.Time
 }
 
-func newExpiring[K, V comparable](clock clock.Clock) *expiring[K, V] {
-	return &expiring[K, V]{clock: clock, entries: utilcache.NewExpiringWithClock(clock)}
+func newExpiring[K comparable, V any](clock clock.Clock) *expiring[K, V] {
+	return &expiring[K, V]{clock: clock, entries: map[K]expiringEntry[V]{}}
 }
 
 func (e *expiring[K, V]) get(key K) (_ V, exists bool) {
-	entry, exists := e.entry(key)
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	entry, exists := e.live(key, e.clock.Now())
 	return entry.value, exists
 }
 
-func (e *expiring[K, V]) entry(key K) (_ expiringEntry[V], exists bool) {
-	found, _ := e.entries.Get(key)
-	entry, exists := found.(expiringEntry[V])
-	return entry, exists
+// live returns a zero entry for a key that has expired. The caller holds the lock.
+func (e *expiring[K, V]) live(key K, now time.Time) (_ expiringEntry[V], exists bool) {
+	if entry := e.entries[key]; entry.expiry.After(now) {
+		return entry, true
+	}
+	return expiringEntry[V]{}, false
 }
 
 // set keeps the value for at least life.
@@ -50,15 +55,21 @@ func (e *expiring[K, V]) set(key K, value V, life time.Duration) {
 func (e *expiring[K, V]) change(key K, life time.Duration, edit func(old V, exists bool) V) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	old, exists := e.entry(key)
-	entry := expiringEntry[V]{value: edit(old.value, exists), expiry: old.expiry}
 	now := e.clock.Now()
-	if end := now.Add(life); entry.expiry.Before(end) {
-		entry.expiry = end.Add(expiryStep)
+	if now.Sub(e.prunedAt) >= pruneInterval {
+		maps.DeleteFunc(e.entries, func(_ K, entry expiringEntry[V]) bool { return !entry.expiry.After(now) })
+		e.prunedAt = now
 	}
-	if entry != old {
-		e.entries.Set(key, entry, entry.expiry.Sub(now))
+	entry, exists := e.live(key, now)
+	entry.value = edit(entry.value, exists)
+	if end := now.Add(life); end.After(entry.expiry) {
+		entry.expiry = end
 	}
+	e.entries[key] = entry
 }
 
-func (e *expiring[K, V]) delete(key K) { e.entries.Delete(key) }
+func (e *expiring[K, V]) delete(key K) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	delete(e.entries, key)
+}

@@ -4,6 +4,7 @@ package shardmanager
 
 import (
 	"runtime"
+	"strconv"
 	"testing"
 	"time"
 
@@ -17,16 +18,28 @@ func liveBytes() int64 {
 	return int64(stats.HeapAlloc)
 }
 
-func TestEventsOfOneNameDoNotFillTheMemory(t *testing.T) {
+func TestMemoryFollowsTheNamesAndNotTheirEvents(t *testing.T) {
 	clock := clocktesting.NewFakeClock(time.Now())
 	buried := newTombstones(clock)
 	before := liveBytes()
-	for range 500_000 {
-		clock.Step(time.Millisecond)
-		buried.add(key("ours"), "uid")
+	for event := range 500_000 {
+		clock.Step(10 * time.Millisecond)
+		buried.add(key(strconv.Itoa(event%10_000)), "uid")
 	}
 	if grown := liveBytes() - before; grown > 5<<20 {
-		t.Errorf("one tombstone holds %d bytes", grown)
+		t.Errorf("10,000 tombstones hold %d bytes", grown)
 	}
-	expectEqual(t, "uid", string(buried.uid(key("ours"))), "uid")
+	expectEqual(t, "uid", string(buried.uid(key("0"))), "uid")
+}
+
+func TestAWriteRemovesTheExpiredEntries(t *testing.T) {
+	clock := clocktesting.NewFakeClock(time.Now())
+	names := newExpiring[string, bool](clock)
+	names.set("expires", true, time.Hour)
+	names.set("stays", true, 2*time.Hour)
+	clock.Step(time.Hour)
+	names.set("new", true, time.Hour)
+	if _, isKept := names.entries["expires"]; isKept || len(names.entries) != 2 {
+		t.Errorf("the entries are %v", names.entries)
+	}
 }
