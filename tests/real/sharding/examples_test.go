@@ -46,9 +46,6 @@ var buildGoExample = sync.OnceValues(func() (program, error) {
 			return program{}, err
 		}
 	}
-	if _, err := buildGoMember(); err != nil { // compiles the dependencies
-		return program{}, err
-	}
 	return goBuild(module, "operator", "-mod=mod", ".")
 })
 

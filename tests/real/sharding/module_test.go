@@ -5,7 +5,6 @@ package sharding
 import (
 	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -17,11 +16,10 @@ import (
 func TestModulePassesWithItsOldestAndNewestDependencies(t *testing.T) {
 	modes.SkipUnlessLong(t)
 	library := inCheckout("controllers/go")
-	// In a workspace with these tests, the library gets their versions.
-	workspace := t.TempDir()
-	must(t, runIn(workspace, "go", "work", "init", library, inCheckout("tests/real")))
+	newest, err := newestDependencies(t.TempDir(), library)
+	must(t, err)
 	tested := map[string]bool{}
-	for _, setting := range []string{"GOWORK=off", "GOWORK=" + filepath.Join(workspace, "go.work")} {
+	for _, setting := range []string{"GOWORK=off", newest} {
 		list := exec.Command("env", setting, "go", "-C", library, "list", "-m", "k8s.io/client-go", "sigs.k8s.io/controller-runtime")
 		versions, err := list.Output()
 		must(t, err)

@@ -66,7 +66,7 @@ var buildMutant = sync.OnceValues(func() (program, error) {
 	if _, err := buildGoMember(); err != nil {
 		return program{}, err
 	}
-	return goBuild(inCheckout("controllers/go"), "mutant", "-overlay", built("overlay.json"), "./internal/member")
+	return buildMember(inCheckout("controllers/go"), "mutant", "-overlay", built("overlay.json"))
 })
 
 func mutantGroup(t *testing.T, mutation string) *group {

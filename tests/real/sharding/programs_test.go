@@ -43,14 +43,40 @@ func writeFile(path, text string) error {
 	return errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(text), 0o644))
 }
 
-// goBuild builds a program within a module. The arguments end with its package.
+// goBuild builds a program with the dependencies that its module names. The arguments end with its package.
 func goBuild(module, name string, args ...string) (program, error) {
-	command := append([]string{"go", "build", "-buildvcs=false", "-ldflags=-s -w", "-o", built(name)}, args...)
+	return goBuildWith("GOWORK=off", module, name, args...)
+}
+
+func goBuildWith(workspace, module, name string, args ...string) (program, error) {
+	command := append([]string{"env", workspace, "go", "build", "-buildvcs=false", "-ldflags=-s -w", "-o", built(name)}, args...)
 	return program{language: "go", path: built(name)}, runIn(module, command...)
 }
 
+// newestDependencies makes a workspace in dir, in which the library has the versions of these tests. It returns the
+// environment variable that selects the workspace.
+func newestDependencies(dir, library string) (string, error) {
+	return "GOWORK=" + filepath.Join(dir, "go.work"), runIn(dir, "go", "work", "init", library, inCheckout("tests/real"))
+}
+
+// buildMember builds a library's recording member with the newest dependencies. It has several workers, so with
+// controller-runtime 0.24 it would sometimes deadlock in the priority queue as it stops. The other programs have one
+// worker, and keep the oldest dependencies.
+func buildMember(library, name string, flags ...string) (program, error) {
+	dir, err := os.MkdirTemp("", "weir-workspace-")
+	if err != nil {
+		return program{}, err
+	}
+	defer os.RemoveAll(dir)
+	workspace, err := newestDependencies(dir, library)
+	if err != nil {
+		return program{}, err
+	}
+	return goBuildWith(workspace, library, name, append(flags, "./internal/member")...)
+}
+
 var buildGoMember = sync.OnceValues(func() (program, error) {
-	return goBuild(inCheckout("controllers/go"), "member", "./internal/member")
+	return buildMember(inCheckout("controllers/go"), "member")
 })
 
 func goMember(t testing.TB) program {

@@ -22,7 +22,7 @@ func releasedGoMember(t *testing.T) program {
 	archive := filepath.Join(dir, "released.tar")
 	must(t, runIn(inCheckout(""), "git", "archive", "--output", archive, cluster.ReleasedCommit, "controllers/go"))
 	must(t, runIn(dir, "tar", "-xf", archive))
-	p, err := goBuild(filepath.Join(dir, "controllers/go"), "released-member", "./internal/member")
+	p, err := buildMember(filepath.Join(dir, "controllers/go"), "released-member")
 	must(t, err)
 	p.language = "released-go"
 	return p
