@@ -98,7 +98,7 @@ func (g *gate) Reconcile(ctx context.Context, request reconcile.Request) (reconc
 	for _, object := range cached {
 		if ctx, done, ok := g.group.admit(ctx, g.kind, object); ok {
 			defer done()
-			if isReplaced, err := g.wakeIfReplaced(ctx, object); err != nil {
+			if isReplaced, err := g.wakeIfReplaced(ctx, object, cached); err != nil {
 				return reconcile.Result{}, err
 			} else if !isReplaced {
 				return g.call(ctx, request)

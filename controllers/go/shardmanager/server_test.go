@@ -66,6 +66,8 @@ type rig struct {
 	isOverloaded   atomic.Bool
 	pausesWatches  atomic.Bool
 	pausesMetadata atomic.Bool
+	// beforeGet runs once, when the next get of a Pod has arrived.
+	beforeGet atomic.Pointer[func()]
 
 	mu        sync.Mutex
 	lease     coordinationv1.Lease
@@ -209,6 +211,11 @@ func (r *rig) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 	path := strings.Replace(strings.TrimPrefix(request.URL.Path, "/api/v1/"), "namespaces/ops/", "", 1)
 	resource, name, _ := strings.Cut(path, "/")
 	kind, query := kindsByResource[resource], request.URL.Query()
+	if kind == "Pod" && name != "" {
+		if step := r.beforeGet.Swap(nil); step != nil {
+			(*step)()
+		}
+	}
 	objects, revision := r.current(kind)
 	switch {
 	case strings.HasSuffix(path, "/leases/group"):

@@ -46,7 +46,8 @@ func (s *opened) repeatAfterDeletion(h controllerHandler, deleted client.Object)
 }
 
 // wakeIfReplaced finds the successor at once if the deletion has been seen already, and only a second informer still has the object.
-func (g *gate) wakeIfReplaced(ctx context.Context, cached metav1.Object) (isReplaced bool, _ error) {
+// The request goes on to the candidates, which were in the caches when it began.
+func (g *gate) wakeIfReplaced(ctx context.Context, cached metav1.Object, candidates []metav1.Object) (isReplaced bool, _ error) {
 	if _, isDeleted := g.deleted.get(cached.GetUID()); !isDeleted {
 		return false, nil
 	}
@@ -60,8 +61,8 @@ func (g *gate) wakeIfReplaced(ctx context.Context, cached metav1.Object) (isRepl
 		g.deleted.delete(live)
 		return false, nil
 	}
-	// The request itself reaches a successor in this member, and a wake would bring the request back.
-	if !slices.ContainsFunc(g.group.cached(g.kind, key), func(o metav1.Object) bool { return o.GetUID() == live }) {
+	// A candidate needs no wake, which would only bring the request back.
+	if !slices.ContainsFunc(candidates, func(o metav1.Object) bool { return o.GetUID() == live }) {
 		g.group.wakeSuccessor(live)
 	}
 	return true, nil

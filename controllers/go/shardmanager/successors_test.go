@@ -90,11 +90,11 @@ func TestSuccessorIsWokenIfTheChildsEventOvertakesThePredecessors(t *testing.T) 
 }
 
 // withLaggingInformer returns a member that has reconciled the deletion of a Pod, which its informer of metadata still has.
-func withLaggingInformer(t *testing.T) *rig {
+func withLaggingInformer(t *testing.T, options ...builder.ForOption) *rig {
 	r := twoPods(t, manager.Options{})
 	_, err := r.manager.GetCache().GetInformer(t.Context(), &metav1.PartialObjectMetadata{APIVersion: "v1", Kind: "Pod"})
 	r.must(err)
-	r.complete(r.pods().Owns(secret), r.recorder(""))
+	r.complete(builder.ControllerManagedBy(r.manager).For(pod, options...).Owns(secret), r.recorder(""))
 	r.start()
 	r.awaitOpeningWake()
 	calls := len(r.recorded(""))
@@ -114,6 +114,26 @@ func TestOwnSuccessorIsReconciledWhileASecondInformerHasThePredecessor(t *testin
 	if strings.Contains(strings.Join(r.sentPatches(), ""), successor) {
 		t.Error("the member has woken its own object")
 	}
+}
+
+func TestOwnSuccessorThatArrivesDuringTheGetHearsOfTheChild(t *testing.T) {
+	r := withLaggingInformer(t, builder.WithPredicates(predicate.Funcs{CreateFunc: func(event.CreateEvent) bool { return false }}))
+	k := r.group.kindOf(pod)
+	// A tombstone would get the request to the reconciler anyway.
+	k.tombstones.supersede(key("ours"), k.tombstones.uid(key("ours")))
+	arrived := make(chan struct{})
+	r.beforeGet.Store(new(func() {
+		r.put("Pod", "ours", ours)
+		select {
+		case <-arrived:
+		case <-t.Context().Done():
+		}
+	}))
+	r.remove("Secret", "ours")
+	r.await("the successor in the cache", func() bool { return len(r.group.cached(k, key("ours"))) == 2 })
+	calls := len(r.recorded(""))
+	close(arrived)
+	r.await("a reconcile of the successor", func() bool { return len(r.recorded("")) > calls })
 }
 
 func TestSuccessorIsWokenWhileASecondInformerHasThePredecessor(t *testing.T) {
