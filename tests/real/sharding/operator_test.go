@@ -22,7 +22,6 @@ const perRole = 10
 
 func TestOperatorIsRolledOutAndBack(t *testing.T) {
 	t.Parallel()
-	goMember(t) // compiles the dependencies
 	operator, err := goBuild(inCheckout("controllers/go"), "habits", "./internal/operator")
 	must(t, err)
 	g := newGroup(t, throughWeir, nil)

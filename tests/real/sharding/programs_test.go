@@ -43,8 +43,13 @@ func writeFile(path, text string) error {
 	return errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(text), 0o644))
 }
 
+// buildTurn keeps the programs from compiling their common dependencies at once.
+var buildTurn sync.Mutex
+
 // goBuild builds a program with the dependencies that its module names. The arguments end with its package.
 func goBuild(module, name string, args ...string) (program, error) {
+	buildTurn.Lock()
+	defer buildTurn.Unlock()
 	return goBuildWith("GOWORK=off", module, name, args...)
 }
 

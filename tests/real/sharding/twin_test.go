@@ -38,7 +38,6 @@ var twinRounds = []round{
 
 func TestShardedOperatorDoesWhatItsPlainTwinDoes(t *testing.T) {
 	t.Parallel()
-	goMember(t) // compiles the dependencies
 	operator, err := goBuild(inCheckout("controllers/go"), "twin", "./internal/twin")
 	must(t, err)
 	t.Log("seed", modes.Seed())
