@@ -142,10 +142,10 @@ impl ServerTls {
 impl SelfSigned {
     /// Generates a certificate for the loopback names and `names`.
     pub(crate) fn new(names: &[String]) -> Result<Self, TlsError> {
-        let ca_key = KeyPair::generate()?;
+        let ca_key = generate_key()?;
         let ca_params = ca_params("weir local CA");
         let ca = ca_params.self_signed(&ca_key)?;
-        let leaf_key = KeyPair::generate()?;
+        let leaf_key = generate_key()?;
         let usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         let names: Vec<&str> = LOOPBACK_NAMES.into_iter().chain(names.iter().map(String::as_str)).collect();
         let leaf = leaf_params(&names, usages)?.signed_by(&leaf_key, &Issuer::new(ca_params, ca_key))?;
@@ -181,6 +181,11 @@ pub(crate) fn read_error(path: &Path, source: io::Error) -> TlsError {
 
 fn pem_error(path: &Path, source: pem::Error) -> TlsError {
     TlsError::Read { path: path.to_owned(), source }
+}
+
+/// Generates an ECDSA key on P-256, as a kubelet has. rcgen's default is P-384, which makes each handshake slower.
+pub fn generate_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
 }
 
 /// The parameters of a CA that can sign only leaf certificates.

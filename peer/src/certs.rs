@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, Issuer, KeyPair, date_time_ymd};
 use weir_core::Slot;
-use weir_daemon::tls::{ca_params, leaf_params};
+use weir_daemon::tls::{ca_params, generate_key, leaf_params};
 
 use crate::caller::{PROXY_DNS_NAME, SHARD_DNS_NAME, shard_name};
 
@@ -75,7 +75,7 @@ pub enum CertsError {
 impl PeerCa {
     /// Generates a new CA.
     pub(crate) fn generate() -> Result<Self, CertsError> {
-        let key = KeyPair::generate()?;
+        let key = generate_key()?;
         let mut params = ca_params("weir peer CA");
         limit_validity(&mut params);
         let pem = params.self_signed(&key)?.pem();
@@ -102,7 +102,7 @@ impl PeerCa {
 
     /// Issues a certificate for arbitrary names. Peers reject it unless the names identify a role.
     pub(crate) fn sign(&self, names: &[&str]) -> Result<PeerIdentity, CertsError> {
-        let key = KeyPair::generate()?;
+        let key = generate_key()?;
         let usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         let mut params = leaf_params(names, usages)?;
         limit_validity(&mut params);
@@ -188,6 +188,15 @@ mod tests {
         assert_eq!(role(ca.shard(2, 4).unwrap()).unwrap(), Caller::Shard { index: 2, count: 4 });
         for (index, count) in [(0, 0), (4, 4), (0, 257)] {
             assert!(matches!(ca.shard(index, count), Err(CertsError::NoSuchShard { .. })), "{index}/{count}");
+        }
+    }
+
+    #[test]
+    fn generated_keys_are_on_p256() {
+        let ca = PeerCa::generate().unwrap();
+        let leaf = KeyPair::from_pem(&ca.proxy().unwrap().key_pem).unwrap();
+        for key in [ca.issuer.key(), &leaf] {
+            assert_eq!(key.algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
         }
     }
 

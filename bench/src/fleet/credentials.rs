@@ -11,7 +11,7 @@ use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
 use rustls::sign::CertifiedKey;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
-use weir_daemon::tls::parse_key_pair;
+use weir_daemon::tls::{generate_key, parse_key_pair};
 
 use super::FleetSettings;
 use super::layout::{Member, Program};
@@ -78,7 +78,7 @@ impl Issuer<'_> {
     }
 
     async fn certificate(&self, node: &str) -> Result<CertifiedKey, RunError> {
-        let key = KeyPair::generate().map_err(unusable)?;
+        let key = generate_key().map_err(unusable)?;
         let spec = json!({
             "request": STANDARD.encode(signing_request(node, &key).map_err(unusable)?),
             "signerName": "kubernetes.io/kube-apiserver-client-kubelet",
